@@ -122,7 +122,7 @@ async def publish_and_evict(bus, topic, payload):
 
 def fence_everything(fence):
     """An eviction fences all that is older, whoever has sent it."""
-    fence._raise(fence._previous, {})
+    fence._merge_into_fence(fence._previous, {})
 
 
 def forgo_floor(fence, *_, **__):

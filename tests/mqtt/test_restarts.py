@@ -208,7 +208,7 @@ def test_a_restored_disk_at_another_address_stays_out_at_every_start(tmp_path, m
             await (await site.client("writer")).publish(b"t", b"staging")
             network.divide({})
             await asyncio.wait_for(site.task, 90)
-            assert "stays out" in site.server.way_back
+            assert "stays out" in site.server.rejoin_advice
             site.end()
         assert await reader.is_idle()
 

@@ -89,7 +89,7 @@ def recent_messages(dissemination, slot):
 
 
 def served_by(srpt, broker):
-    return srpt._flock(broker)
+    return srpt._served_by(broker)
 
 
 def subscribers(vcube_ps, topic):

@@ -1,6 +1,6 @@
 """When the lists of two members make their groups foreign to each other, and for how long."""
 
-from causalcast.protocols.deployments import MAX_ENTRIES, PATIENCE_S, Deployment, ListedForeigners
+from causalcast.protocols.deployments import FOREIGN_GRACE_S, MAX_ENTRIES, Deployment, ForeignAddresses
 
 
 def digest(*entries):
@@ -23,14 +23,14 @@ def test_a_joiner_belongs_only_to_the_deployment_that_it_has_entered():
 
 
 def test_patience_counts_from_the_first_of_an_unbroken_row_of_sightings():
-    listed = ListedForeigners()
+    listed = ForeignAddresses()
 
     def found(periods):
-        return listed.found_at("a:7400", "why", (100 + periods) * PATIENCE_S)
+        return listed.found_at("a:7400", "why", (100 + periods) * FOREIGN_GRACE_S)
 
     assert [found(each) for each in (0, 0.5, 0.9, 1.1)] == [False, False, False, True]
     assert [found(each) for each in (2.2, 3, 3.3)] == [False, False, True]
-    assert listed.reason(104 * PATIENCE_S) == "why"
+    assert listed.reason(104 * FOREIGN_GRACE_S) == "why"
     listed.none_at("a:7400")
     assert not found(4)
-    assert listed.reason(106 * PATIENCE_S) == ""
+    assert listed.reason(106 * FOREIGN_GRACE_S) == ""

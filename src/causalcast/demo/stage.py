@@ -96,7 +96,7 @@ def _run(system: System, members: Mapping[str, MemberProcess], folder: Path) -> 
         members[name].ask("open", system.stack, addresses, contact, secret, folder)
     if "subscribers" in stack(system.stack).capabilities:
         ask_all(members.values(), "take_topic")
-    played = ask_all(members.values(), "talk", time.time() + LEAD_SECONDS, judges_prices(system), patience=RUN_SECONDS)
+    played = ask_all(members.values(), "talk", time.time() + LEAD_SECONDS, judges_prices(system), timeout_s=RUN_SECONDS)
     ask_all(members.values(), "close")
     late = sorted(seconds for each in played.values() for seconds in each.late_seconds)
     return Performance(system, folder, {name: each.score for name, each in played.items()}, late[len(late) * 9 // 10])

@@ -39,7 +39,7 @@ OUTNUMBERED_S: Final = 86_400.0
 """The grace period at a LoCaMu node that reaches fewer nodes than it misses, and so may be in a minority."""
 
 
-def gives_up(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:
+def should_evict(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:
     """Return whether a bus evicts a member that its failure detector has found silent for `silent_s` seconds."""
     is_overdue = grace_s is not None and silent_s > grace_s + MAJORITY_LEAD_S
     return is_full or (is_overdue and not is_expected_back)
@@ -47,12 +47,12 @@ def gives_up(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s:
 
 def evicted_s(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> float | None:
     """Return a lower bound on the seconds for which a bus has treated a silent member as evicted, or `None`."""
-    if not gives_up(silent_s, is_expected_back=is_expected_back, is_full=is_full, grace_s=grace_s):
+    if not should_evict(silent_s, is_expected_back=is_expected_back, is_full=is_full, grace_s=grace_s):
         return None
     return 0.0 if is_expected_back or grace_s is None else max(silent_s - grace_s - MAJORITY_LEAD_S, 0.0)
 
 
-def given_up_together(
+def members_to_evict(
     silence: Mapping[ProcessId, float], expected_back: Collection[ProcessId], *, is_full: bool, grace_s: float | None
 ) -> list[ProcessId]:
     """Return the members that a bus on TCB evicts now, sorted by name. `silence` has each member's silent seconds.
@@ -66,7 +66,7 @@ def given_up_together(
         return [
             name
             for name, seconds in sorted(silence.items())
-            if gives_up(seconds + lead_s, is_expected_back=name in expected_back, is_full=is_full, grace_s=grace_s)
+            if should_evict(seconds + lead_s, is_expected_back=name in expected_back, is_full=is_full, grace_s=grace_s)
         ]
 
     return due(MAJORITY_LEAD_S) if due(0.0) else []

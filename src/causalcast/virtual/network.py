@@ -83,7 +83,7 @@ class _SocketOptions:
         self._options[level, option] = value
 
     @property
-    def patience_s(self) -> int | None:
+    def keep_alive_timeout_s(self) -> int | None:
         """After how many seconds without an answer keep-alive ends the connection; `None` if it is off."""
         if not self._options.get((socket.SOL_SOCKET, socket.SO_KEEPALIVE)):
             return None
@@ -215,7 +215,7 @@ class Wire(asyncio.Transport):
     def forget(self) -> None:
         """Let nothing reach this end any more. It learns of that only if it has turned keep-alive on."""
         self._is_forgotten = True
-        if (seconds := self.get_extra_info("socket").patience_s) is not None:
+        if (seconds := self.get_extra_info("socket").keep_alive_timeout_s) is not None:
             self._network.loop.call_later(seconds, self._time_out, context=self._context)
 
     def _time_out(self) -> None:
@@ -390,9 +390,9 @@ class VirtualNetwork:
 
     def mend(self, sender: str, receiver: str) -> None:
         """Take one `cut` back."""
-        self._mend([(sender, receiver)])
+        self._heal([(sender, receiver)])
 
-    def _mend(self, links: Sequence[tuple[str, str]]) -> None:
+    def _heal(self, links: Sequence[tuple[str, str]]) -> None:
         self._severed -= Counter(links)
         for wire in self.wires:
             wire.plan()
@@ -406,7 +406,7 @@ class VirtualNetwork:
     def stall_links(self, links: Sequence[tuple[str, str]], seconds: float) -> None:
         """Do what `stall` does, for several pairs of a sender and a receiver."""
         self._severed.update(links)
-        self.loop.call_later(seconds, self._mend, links, context=contextvars.Context())
+        self.loop.call_later(seconds, self._heal, links, context=contextvars.Context())
 
     def outdate_name(self, host: str, seconds: float) -> None:
         """Let a look-up of `host` give an address at which nobody listens, for so long, as a cache of DNS does."""

@@ -32,7 +32,7 @@ import causalcast.runtime.hosts.vcube.host  # noqa: F401
 from causalcast.datatypes.threads import replica_thread
 from causalcast.runtime.api.address_pin import inode_of
 from causalcast.runtime.journal.disk import DiskWorker
-from causalcast.runtime.journal.tail import machine_start
+from causalcast.runtime.journal.tail import boot_id
 from causalcast.runtime.links.clocks import wall_clock
 from causalcast.runtime.transport.resolver import NameTable, table_of_process
 from causalcast.store import primitives
@@ -112,7 +112,7 @@ class Seams:
         self._stand_ins[id(DiskWorker)] = self._new_worker
         self._stand_ins[id(wall_clock)] = self._new_wall_clock
         self._stand_ins[id(table_of_process)] = self._name_table
-        self._stand_ins[id(machine_start)] = _machine_start
+        self._stand_ins[id(boot_id)] = _machine_start
         # A simulated disk copies its files for each process, so their inodes say nothing.
         self._stand_ins[id(inode_of)] = lambda path: 0 if self._applies() else self._real_inode_of(path)
         primitives.use_clock(clock)
@@ -249,4 +249,4 @@ def _statvfs(path: str) -> os.statvfs_result:
 
 def _machine_start() -> int:
     process = CURRENT.get()
-    return machine_start() if process is None else process.machine.boots
+    return boot_id() if process is None else process.machine.boots

@@ -22,8 +22,8 @@ class AnnouncingBus(WorkerBus):
 
     _closing_rules = ClosingRules(quiet_keys=frozenset({ANNOUNCEMENTS}))
 
-    def _begin_anew(self) -> None:
-        super()._begin_anew()
+    def _reset_state(self) -> None:
+        super()._reset_state()
         # A gap ends the clients' connections. The next beat replaces a lost announcement, so that is no reason for one.
         self._table.keys_without_gaps = frozenset({ANNOUNCEMENTS})
 

@@ -92,7 +92,7 @@ def test_ids_and_lines_are_forgotten_with_the_rows(tmp_path: Path) -> None:
 
 
 def test_a_publisher_whose_log_comes_late_causes_no_false_finding(tmp_path: Path, limits) -> None:
-    limits(translator, PATIENCE=1)
+    limits(translator, MAX_WAIT_STEPS=1)
     shop, mail = story(*(f"shop published {n} t" for n in "ab")), story(*(f"mail handled {n} t" for n in "ab"))
     steps = [{"mail.log": json_lines(mail[:1])}, {"mail.log": "idle\n"}, {"shop.log": json_lines(shop)}]
 

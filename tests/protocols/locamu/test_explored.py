@@ -101,7 +101,7 @@ class OnlyOnwards(LoCaMu):
         return [each for each in super()._find_recipients(row) if self._is_onwards(each[0], row[0])]
 
     def _is_onwards(self, peer, origin):
-        view = self._around.view
+        view = self._neighbourhood.view
         return on_way(view.near.get(origin, view).path, view.path, view.near[peer].path)
 
 
@@ -114,7 +114,7 @@ class NoCatchUp(LoCaMu):
 
 class KeepsForNeighbours(LoCaMu):
     def _confirmed(self, row, survey):
-        view = self._around.view
+        view = self._neighbourhood.view
         peers = [peer for peer, place in view.near.items() if distance(view.path, place.path) == 1]
         return min(self._has(peer, row) for peer in peers)
 
@@ -142,7 +142,7 @@ class WritesLate(LoCaMu):
 
 class NoMargin(LoCaMu):
     def _carries(self, peer, row):
-        return not hops_to_scope(self._around.view.near[peer].path, row[1])
+        return not hops_to_scope(self._neighbourhood.view.near[peer].path, row[1])
 
 
 B_SHUNS_C = {"b": (Suspect("b", "c"),)}

@@ -79,7 +79,7 @@ def test_a_site_that_is_the_only_way_to_its_parent_serves_it_after_a_while_and_t
     limits(locamu, SLOW_LINE_BYTES=600)
     run = Run(LOCAMU, names=["r", "r.g", "r.g.a"])
     run.nodes["r"].suspect("r.g")
-    for timers in (locamu.PATIENCE_TIMERS + 3, 0):
+    for timers in (locamu.DEFERRAL_TIMERS + 3, 0):
         before = len(readers(run))
         for _ in range(20):
             run.publish("r", "")

@@ -27,7 +27,7 @@ class ChecksRecipients(RoutedLoCaMu):
     """
 
     def timer(self, timer):
-        if (below := set(self._around.descendants)) == self._review.below:
+        if (below := set(self._neighbourhood.descendants)) == self._review.below:
             assert not self._unwanted(below)
             assert not any(route.named for route in self.routes.topics.values())
         super().timer(timer)

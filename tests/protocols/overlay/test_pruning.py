@@ -140,5 +140,5 @@ def test_lazy_links_keep_up_with_more_than_a_message_a_round_trip() -> None:
 
 @pytest.mark.parametrize("size", [1, 8, 1000])
 def test_views_do_not_depend_on_the_roster_which_only_the_simulator_has(size: int) -> None:
-    views = HyParView(WorldPort("p0", 0, lambda *_: None), Roster(f"p{number}" for number in range(size))).of
+    views = HyParView(WorldPort("p0", 0, lambda *_: None), Roster(f"p{number}" for number in range(size))).parameters
     assert (views.active, views.passive) == (5, 30)

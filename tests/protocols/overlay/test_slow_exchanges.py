@@ -26,7 +26,7 @@ def test_a_small_view_gives_up_no_last_arc_for_a_stranger(view, mixed):
     member = SlowGroup(5, 0, 0).members["a"]
     member.above.is_safe = lambda _: False  # No exchange begins.
     member.adopt(view, (), lambda _: ["e"])
-    for _ in range(member.of.mix_every):
+    for _ in range(member.parameters.mix_every):
         member.timer(ROUND_TIMER)
     member.receive("e", Meet(True))
     assert "".join(member.arcs) == mixed
@@ -57,4 +57,4 @@ def test_a_link_on_which_an_exchange_gets_no_reply_is_opened_anew():
     while group.events and not partner.neighbours:
         group.step()
     assert (list(member.neighbours), list(partner.neighbours)) == (["b"], ["a"])
-    assert group.now == pytest.approx(REPLY_NS / 1e9, abs=member.of.round_ns / 1e9)
+    assert group.now == pytest.approx(REPLY_NS / 1e9, abs=member.parameters.round_ns / 1e9)

@@ -233,7 +233,7 @@ class Fleet:
         new.process.join(contact.name)
         while self.carry(new, contact) + self.carry(contact, new):
             self.take(contact)
-        new.protocol.go_ahead()
+        new.protocol.join_without_majority()
         if not new.protocol.is_member:
             raise BrokenError(f"not let in: {name} through {contact.name}")
         new.data = dict(contact.data)
@@ -290,9 +290,7 @@ class Fleet:
     def judge(self, a, b):
         mine, theirs = a.findings(b), b.findings(a)
         found = verdict(a.name, mine, b.name, theirs)
-        opposite = {ForkVerdict.GIVE_WAY: ForkVerdict.PREVAIL, ForkVerdict.PREVAIL: ForkVerdict.GIVE_WAY}.get(
-            found, found
-        )
+        opposite = {ForkVerdict.YIELD: ForkVerdict.PREVAIL, ForkVerdict.PREVAIL: ForkVerdict.YIELD}.get(found, found)
         if verdict(b.name, theirs, a.name, mine) is not opposite:
             raise BrokenError("the verdicts do not match")
         if found is not ForkVerdict.AGREE:
@@ -310,7 +308,7 @@ class Fleet:
         if self.kind == "calm":
             raise BrokenError(f"a verdict without a fault: {a.name} {found.name} {b.name}")
         self.alarms.add(pair(a, b))
-        if found is ForkVerdict.GIVE_WAY:
+        if found is ForkVerdict.YIELD:
             a.donor = b.site
         elif found is ForkVerdict.PREVAIL:
             b.donor = a.site
@@ -321,7 +319,7 @@ class Fleet:
             old = self.draw.choice(waiting)
             donor, old.donor = self.at.get(old.donor), None
             able = donor and donor.protocol.is_member and not donor.donor and donor.name != old.name
-            if able and self.judge(old, donor) is ForkVerdict.GIVE_WAY:
+            if able and self.judge(old, donor) is ForkVerdict.YIELD:
                 self.give_way(old, donor, forced=False)
 
     def give_way(self, old, donor, *, forced):

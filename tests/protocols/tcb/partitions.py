@@ -29,6 +29,6 @@ def settle_apart(run: World, side: Collection[str]) -> None:
 def vote_apart(run: World, side: set[str]) -> None:
     settle_apart(run, side)
     for name in sorted(set(run.roster) - run.absent):
-        member(run, name).joins.go_ahead()
+        member(run, name).joins.join_without_majority()
         member(run, name).vote(other for other in run.roster if (other in side) != (name in side))
     settle_apart(run, side)

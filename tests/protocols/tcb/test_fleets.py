@@ -16,7 +16,7 @@ from causalcast.protocols.tcb.delivery.repair import DotRepair
 from causalcast.protocols.tcb.forks import ForkVerdict
 from causalcast.protocols.tcb.snapshots.snapshot import decode_state, encode_state
 from causalcast.protocols.tcb.state import backlog
-from causalcast.protocols.tcb.wire.digests import DigestHistory, digest_of, parting
+from causalcast.protocols.tcb.wire.digests import DigestHistory, digest_of, first_divergence
 from causalcast.protocols.tcb.wire.messages import DottedMessage
 from causalcast.simulation.world.steps import JoinStep, Receive, Restart, Suspect
 from tests.protocols import internals
@@ -202,7 +202,7 @@ def test_a_run_that_a_release_without_digests_has_dropped_is_taken_for_no_fork()
     for history, second in ((direct, dots[1]), (relayed, replace(dots[1], digest=0, run=0))):
         history.delivered("a", dots[0])
         history.delivered("a", second)
-    assert not parting(direct.runs["a"], relayed.runs["a"], 2)
+    assert not first_divergence(direct.runs["a"], relayed.runs["a"], 2)
 
 
 def test_a_contact_admits_while_it_evicts_a_member_whose_join_it_lacks():

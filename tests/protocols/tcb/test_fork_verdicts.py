@@ -21,8 +21,8 @@ from tests.protocols.tcb.worlds import world
 MATCHING = {
     (ForkVerdict.AGREE, ForkVerdict.AGREE),
     (ForkVerdict.CONFLICT, ForkVerdict.CONFLICT),
-    (ForkVerdict.GIVE_WAY, ForkVerdict.PREVAIL),
-    (ForkVerdict.PREVAIL, ForkVerdict.GIVE_WAY),
+    (ForkVerdict.YIELD, ForkVerdict.PREVAIL),
+    (ForkVerdict.PREVAIL, ForkVerdict.YIELD),
 }
 
 

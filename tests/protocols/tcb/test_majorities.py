@@ -8,7 +8,7 @@ from itertools import combinations, product
 import pytest
 
 from causalcast.protocols.releases import CURRENT
-from causalcast.protocols.tcb.votes import Departure, Electorate
+from causalcast.protocols.tcb.votes import DepartedVoter, Electorate
 from causalcast.simulation.world.steps import Receive, Restart
 from causalcast.simulation.world.world import World
 from tests.protocols.tcb.partitions import member, settle_apart, vote_apart
@@ -30,7 +30,7 @@ def evicts(side, other_side, leavers, keeps_place):
     silent = other_side | {name for name, (stage, _) in leavers.items() if stage == PRESENT}
     counted = (VOTING, KEEPS_PLACE) if keeps_place else (VOTING,)
     departures = {
-        name: Departure(absent, may_vote=stage == VOTING)
+        name: DepartedVoter(absent, may_vote=stage == VOTING)
         for name, (stage, absent) in leavers.items()
         if stage in counted
     }

@@ -446,7 +446,7 @@ def test_only_a_replay_of_0_5_refuses_a_stranger_while_a_report_may_still_bring_
     through(run, "cat", "ann")
     crash_having_told(run, "ann", {"cat": 1})
     through(run, "ann", "cat")
-    run.processes["cat"].membership.joins.go_ahead()  # type: ignore[attr-defined]
+    run.processes["cat"].membership.joins.join_without_majority()  # type: ignore[attr-defined]
     run.broadcast("cat")
     run.do(Suspect("bob", "ann"))
     arrived = []

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from causalcast.model import Roster
-from causalcast.protocols.tcb.votes import Departure, Electorate
+from causalcast.protocols.tcb.votes import DepartedVoter, Electorate
 from causalcast.protocols.tcb.wire.messages import (
     Carried,
     Dotted,
@@ -178,7 +178,7 @@ def test_a_vote_is_sent_only_when_it_changes():
 
 @pytest.mark.parametrize("may_vote", [False, True])
 def test_a_leaver_counts_against_an_absent_member_only_while_it_has_its_vote(may_vote):
-    electorate = Electorate(frozenset("az"), {"b": Departure({"z"}, may_vote)}, frozenset())
+    electorate = Electorate(frozenset("az"), {"b": DepartedVoter({"z"}, may_vote)}, frozenset())
     assert electorate.is_majority({"a"}, "z", {"z"}) == may_vote
 
 

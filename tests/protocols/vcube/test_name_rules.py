@@ -17,7 +17,7 @@ def test_only_marked_founders_have_a_suffix_however_the_table_has_travelled():
 @pytest.mark.parametrize(("hears", "ruling"), [(1, Ruling.BEHIND), (2, Ruling.BEHIND), (3, Ruling.AHEAD)])
 def test_only_a_majority_ignores_a_strangers_claim_that_it_is_evicted(hears, ruling):
     admission = Admission(4, Founders.of([1, 2, 3, 4]))
-    admission.note_rival("x")
+    admission.note_contender("x")
     assert admission.judge_refusal("x", hears) is ruling
     assert bool(admission.census_round) == (ruling is Ruling.BEHIND)
 
@@ -30,7 +30,7 @@ def test_a_census_ends_when_its_rival_has_fallen_behind_and_not_when_another_pee
     rulings = []
     for name, hears in (("b", 3), ("c", 1), ("b", 1)):
         ruling = admission.judge(greeting("a", 1, 2), greeting(name, 2, hears), has_ended=False)
-        rulings.append((ruling, admission.rival))
+        rulings.append((ruling, admission.contender))
     assert rulings == [(Ruling.BEHIND, "b"), (Ruling.AHEAD, "b"), (Ruling.AHEAD, None)]
 
 

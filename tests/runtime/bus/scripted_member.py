@@ -36,7 +36,7 @@ class ScriptedMember:
 
     name = "a+0123abcd"
     own_address = address("a")
-    patience_s = 5.0
+    default_timeout_s = 5.0
 
     def __init__(self, *names):
         self.host = self.liveness = self.peers = self.departure = self.membership = self
@@ -56,7 +56,7 @@ class ScriptedMember:
         self.has_unacknowledged = False
         self.is_evicted = False
         self.gives_joiners_its_backlog = True
-        self.serves_every_latecomer = False
+        self.delivers_to_every_late_peer = False
         self.search_s = 0.0
         """How long a wait for an acknowledgement looks for other members before it gives up, as on an overlay."""
         self.gathered = None
@@ -106,8 +106,8 @@ class ScriptedMember:
     def has_ignored_close(self, name, waited_s):
         return self.others[name].answers_in_s > waited_s
 
-    def serves_latecomer(self, *, was_running):
-        return was_running or self.serves_every_latecomer
+    def delivers_to_late_peer(self, *, was_running):
+        return was_running or self.delivers_to_every_late_peer
 
     def kept_messages(self):
         return self.kept

@@ -129,7 +129,7 @@ class Story:
         self.member.has_reached_nobody = True
 
     def keep_all(self):
-        self.member.serves_every_latecomer = True
+        self.member.delivers_to_every_late_peer = True
 
     def search(self):
         self.member.search_s = 2

@@ -184,7 +184,7 @@ def test_the_ports_of_other_slots_are_probed_on_ipv6_too(play):
 @pytest.mark.parametrize("moment", ["while it runs", "when it closes", "when another enters"])
 def test_a_worker_notes_a_plain_member_so_that_the_next_founder_listens_once(moment, play, limits):
     if moment != "while it runs":
-        limits(workers, LOOK_S=1000, alone=True)
+        limits(workers, SLOT_POLL_S=1000, alone=True)
 
     async def story(machines):
         first = await machines.start(HERE)
@@ -480,7 +480,7 @@ def test_a_worker_that_has_read_or_served_only_logs_an_unacknowledged_publicatio
     ],
 )
 def test_only_the_free_lock_of_its_own_slot_proves_that_a_silent_member_has_ended(name, lock, is_proof, play, limits):
-    limits(workers, LOOK_S=1000, alone=True)
+    limits(workers, SLOT_POLL_S=1000, alone=True)
 
     async def story(machines):
         bus = await machines.start(join="one:7400")

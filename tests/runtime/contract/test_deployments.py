@@ -6,7 +6,7 @@ import pytest
 
 import causalcast
 from causalcast import Delivered
-from causalcast.protocols.deployments import PATIENCE_S
+from causalcast.protocols.deployments import FOREIGN_GRACE_S
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import NAMES, hosts_with, systems_with, until
 
@@ -199,7 +199,7 @@ def test_two_groups_whose_lists_lead_to_each_other_for_a_minute_become_one(stack
             network.divide({})
             assert await service.run_for(40) & {"c", "d"}
             assert await service.receivers_of("a") == {"b"}
-            await service.run_for(3 * int(PATIENCE_S))
+            await service.run_for(3 * int(FOREIGN_GRACE_S))
             assert await service.run_for(5) == set()
             assert await service.receivers_of("a") == {*"bcd"}
             assert await service.receivers_of("d") == {*"abc"}
@@ -223,7 +223,7 @@ def test_the_former_address_of_a_host_name_never_counts_as_listed(stack, record)
             await members.pop("a").stop()
             network.names["a.prod"] = record
             stranger = members["stranger"] = Member(stack, "stranger", "a", join=lists["test"])
-            await asyncio.sleep(4 * PATIENCE_S)
+            await asyncio.sleep(4 * FOREIGN_GRACE_S)
             await members["b"].group.broadcast(b"secret")
             await asyncio.sleep(5)
             assert stranger.got == []
@@ -258,7 +258,7 @@ def test_no_bus_gives_way_to_a_group_in_which_its_name_is_running(way, has_resta
                 await start("prod", name)
             await buses.pop(("prod", "c")).close()
             pass_address_on(cluster, "c")
-            await asyncio.sleep(3 * PATIENCE_S)
+            await asyncio.sleep(3 * FOREIGN_GRACE_S)
             assert [bus.status().rejoins for bus in buses.values()] == [0] * 5
             async with buses["prod", "b"].subscribe("news") as messages, asyncio.timeout(5):
                 await buses["prod", "a"].publish("news", b"hello")
@@ -293,10 +293,10 @@ def test_no_bus_gives_way_to_its_namesakes_if_both_lists_have_the_reused_address
             cluster.network.divide({address.partition(":")[0]: 1 for address in addresses["test"].values()})
             await start("test")
             cluster.network.divide({})
-            await asyncio.sleep(PATIENCE_S + 30)
+            await asyncio.sleep(FOREIGN_GRACE_S + 30)
             for side, name in buses:
-                has_namesake = ("prod", name) in buses and ("test", name) in buses
-                assert not has_namesake or f"{name} is out of its group" not in caplog.text, (side, name)
+                has_duplicate_name = ("prod", name) in buses and ("test", name) in buses
+                assert not has_duplicate_name or f"{name} is out of its group" not in caplog.text, (side, name)
             if strangers != "bcdefg" and (dead, heir) == ("c", 0):  # production's root calls the other root
                 status = buses["prod", "a"].status()
                 assert "another process runs as a" in status.conflict
@@ -323,7 +323,7 @@ def test_a_cube_with_a_journal_outlasts_larger_strangers_without_any(with_journa
             await members.pop(("prod", "r.b")).stop(0)
             cluster.network.divide({})
             pass_address_on(cluster, "r.b")
-            await asyncio.sleep(3 * PATIENCE_S)
+            await asyncio.sleep(3 * FOREIGN_GRACE_S)
             ended = {side for (side, _), member in members.items() if member.task.done() and member.task.exception()}
             assert ended == {"test"}
         finally:
@@ -348,7 +348,7 @@ def test_a_running_cube_does_not_end_for_a_lone_founder_with_a_new_journal(tmp_p
             start("d", journal=tmp_path / "d")
             await all_up(members.values())
             cluster.network.divide({})
-            await asyncio.sleep(PATIENCE_S)
+            await asyncio.sleep(FOREIGN_GRACE_S)
             assert [name for name, member in members.items() if member.task.done() and member.task.exception()] == ["d"]
         finally:
             await asyncio.gather(*(each.stop(0) for each in members.values()))

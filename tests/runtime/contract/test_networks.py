@@ -15,9 +15,9 @@ from causalcast.testing import Cluster
 from tests.runtime.contract.scene import NAMES, Scene, got, promise, until
 
 
-def patience_of_connections(scene, host):
+def keep_alive_timeouts(scene, host):
     wires = (wire for wire in scene.network.wires if host in (wire.host, wire.other.host))
-    return {wire.get_extra_info("socket").patience_s for wire in wires}
+    return {wire.get_extra_info("socket").keep_alive_timeout_s for wire in wires}
 
 
 @promise()
@@ -39,8 +39,8 @@ async def test_an_idle_member_behind_a_restarted_router_hears_again_within_15_s(
 @promise()
 async def test_the_longer_keep_alive_of_one_member_counts_at_both_ends_of_its_connections_only(scene):
     await scene.start_all(last={"keep_alive": 300})
-    assert patience_of_connections(scene, "r.b") == {306}
-    assert patience_of_connections(scene, "r.a") - {306} == {10}
+    assert keep_alive_timeouts(scene, "r.b") == {306}
+    assert keep_alive_timeouts(scene, "r.a") - {306} == {10}
 
 
 @promise()

@@ -10,7 +10,7 @@ import pytest
 import causalcast
 from causalcast import LastHolderError, SyncBus
 from causalcast.protocols.locamu import locamu
-from causalcast.runtime.bus.absentees import LONG_EVICTED_S
+from causalcast.runtime.bus.missing_members import LONG_EVICTED_S
 from causalcast.runtime.limits import GRACE_S
 from harness.ports import free_ports
 from tests.runtime.contract.buses import SMALL_BOUNDS, bus_of, end_all, kill, now, start, warnings, ways_in

@@ -103,7 +103,7 @@ def test_a_busy_member_takes_a_snapshot_only_when_its_log_is_long(tmp_path, limi
 
     def note(journal, *arguments, **options):
         if busy:
-            was_long.append(journal.long)
+            was_long.append(journal.needs_snapshot)
         return replace(journal, *arguments, **options)
 
     def flush():

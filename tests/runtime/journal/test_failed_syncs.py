@@ -99,7 +99,7 @@ def test_whichever_sync_fails_a_loss_of_power_takes_nothing_that_was_durable(tmp
         with pytest.MonkeyPatch.context() as patch:
             if not run(life(folder, Kernel(patch, ()), first)):
                 break
-            patch.setattr(tail, "machine_start", lambda: 1)
+            patch.setattr(tail, "boot_id", lambda: 1)
             after = folder.with_suffix(".after")
             with contextlib.closing(Journal(after / "j", OWNER, "every-message")) as journal:
                 pages = PageFile(after / "j-backlog", print)

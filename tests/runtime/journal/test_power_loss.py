@@ -26,7 +26,7 @@ class Disks:
         self.synced = {}
         self.off = set()
         self.boot = 1
-        monkeypatch.setattr(tail, "machine_start", lambda: self.boot)
+        monkeypatch.setattr(tail, "boot_id", lambda: self.boot)
         monkeypatch.setattr(tail, "sync_data", self._sync)
         monkeypatch.setattr(database, "sync_data", self._sync)
 

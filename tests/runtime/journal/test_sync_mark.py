@@ -37,7 +37,7 @@ def crashed(folder, *, snapshot):
 
 def start(folder, files, monkeypatch, has_rebooted):
     if has_rebooted:
-        monkeypatch.setattr(tail_module, "machine_start", lambda: 1)
+        monkeypatch.setattr(tail_module, "boot_id", lambda: 1)
     for name, data in files.items():
         (folder / name).write_bytes(data)
     journal = Journal(folder / "j", OWNER, "every-message")

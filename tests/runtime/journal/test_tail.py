@@ -423,7 +423,7 @@ def test_a_machine_that_stops_loses_nothing_that_was_secured(
             _sectors(secured["j-tail"].ljust(len(later["j-tail"]), b"\0")), _sectors(later["j-tail"]), strict=True
         )
     ]
-    monkeypatch.setattr(tail_module, "machine_start", lambda: 1)
+    monkeypatch.setattr(tail_module, "boot_id", lambda: 1)
     lengths = set()
     for number in range(100):
         share = draw.choice((0.0, 0.1, 0.5, 0.9, 0.99, 1.0))
@@ -623,7 +623,7 @@ def test_a_journal_that_moved_to_another_machine_is_whole(
         act()
     left = files(tmp_path)
     model.journal.close()
-    monkeypatch.setattr(tail_module, "machine_start", lambda: 1)
+    monkeypatch.setattr(tail_module, "boot_id", lambda: 1)
     assert kept(journal_again(tmp_path, "moved", left)) == model.before
 
 

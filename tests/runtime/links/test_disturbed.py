@@ -19,7 +19,7 @@ from causalcast.runtime.transport.frames import DATA, HEADER, close_frame, data_
 from causalcast.runtime.transport.identity import Identity
 from harness.processes import SyncChild
 from tests.runtime.cluster import DIALS_US, Application, applications, members, proxies, run
-from tests.runtime.internals import abort_connections, connections_of, host_of, strangers_of, transport_of
+from tests.runtime.internals import abort_connections, connections_of, host_of, transport_of, unidentified_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -243,13 +243,13 @@ def test_a_member_that_misbehaves_loses_its_connection_with_the_reason_and_nothi
 
 
 def test_strangers_that_say_nothing_are_few_and_soon_gone(limits) -> None:
-    limits(STRANGERS=5, HANDSHAKE_S=0.3)
+    limits(MAX_UNIDENTIFIED=5, HANDSHAKE_S=0.3)
 
     async def main() -> None:
         async with causalcast.open("b", listen="127.0.0.1:0", stack="tcb", peers={"a": DIALS_US}) as b:
             answers = [asyncio.create_task(speak(b.address, b"")) for _ in range(20)]
             await asyncio.sleep(0.1)
-            assert len(strangers_of(host_of(b).mesh)) == 5
+            assert len(unidentified_of(host_of(b).mesh)) == 5
             async with causalcast.open("a", listen="127.0.0.1:0", stack="tcb", peers={"b": b.address}) as a:
                 await until(connected, a)
             texts = await asyncio.gather(*answers)

@@ -17,7 +17,7 @@ def test_only_the_latest_former_members_are_remembered(limits):
         mesh = DynamicMesh(mock.Mock(), me, Address("127.0.0.1", 0), None, None)
         ends = []
         for number in range(5):
-            mesh.let_go(f"evicted{number}", EVICTED)
+            mesh.drop_link(f"evicted{number}", EVICTED)
             mesh.recall_departure(f"left{number}")
             ends += [(f"evicted{number}", EVICTED), (f"left{number}", LEAVING)]
             assert mesh.gone == dict(ends[-3:])

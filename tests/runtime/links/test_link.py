@@ -305,7 +305,7 @@ def test_a_body_that_the_host_could_not_process_comes_again() -> None:
 def test_the_last_words_of_a_peer_come_after_its_data() -> None:
     pair = open_pair()
     pair.a.push(b"data")
-    line = bytes(pair.a.link.output(WRITE_CHUNK)) + pair.a.link.farewell(LEAVING, "a leaves")
+    line = bytes(pair.a.link.output(WRITE_CHUNK)) + pair.a.link.closing_bytes(LEAVING, "a leaves")
     for byte in line[:-1]:
         pair.b.feed(bytes([byte]))
         assert pair.b.link.ended is None

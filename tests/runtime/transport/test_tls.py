@@ -14,7 +14,7 @@ import causalcast
 from causalcast import Tls, TlsError
 from tests.runtime.certificates import Files
 from tests.runtime.cluster import DIALS_US, applications, run
-from tests.runtime.internals import abort_connections, host_of, strangers_of
+from tests.runtime.internals import abort_connections, host_of, unidentified_of
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -71,7 +71,7 @@ def test_whoever_cannot_show_who_it_is_is_turned_away(tmp_path: Path, shown: str
                 assert re.search(why, reason), reason
                 assert not a.links()[0].connected
                 assert not b.links()[0].connected
-                assert strangers_of(host_of(b).mesh) == []
+                assert unidentified_of(host_of(b).mesh) == []
             async with causalcast.open("a", listen="127.0.0.1:0", peers={"b": b.address}, tls=files.tls("a")) as a:
                 await until(lambda: a.links()[0].connected)
 

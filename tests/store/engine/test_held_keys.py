@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from causalcast.store.engine.keys.held_keys import MAX_HELD_BYTES, PATIENCE_MS, HeldKey, HeldKeys
+from causalcast.store.engine.keys.held_keys import MAX_HELD_BYTES, MIN_HOLD_MS, HeldKey, HeldKeys
 
 SOON, FAR = 0, 9
 
@@ -140,8 +140,8 @@ def test_the_oldest_keys_are_given_up_beyond_the_bound_but_not_while_an_answer_m
     keys = HeldKeys()
     for number in range(3):
         keys.hold(HeldKey(f"0{number}", 5, b"", MAX_HELD_BYTES // 2, 1, number), None)
-    assert keys.next_to_give_up(PATIENCE_MS, is_short_of_memory=True) is None
-    assert keys.next_to_give_up(2 * PATIENCE_MS, is_short_of_memory=False).name == "00"
+    assert keys.next_to_force_out(MIN_HOLD_MS, is_short_of_memory=True) is None
+    assert keys.next_to_force_out(2 * MIN_HOLD_MS, is_short_of_memory=False).name == "00"
     keys.drop("00")
-    assert keys.next_to_give_up(2 * PATIENCE_MS, is_short_of_memory=False) is None
-    assert keys.next_to_give_up(2 * PATIENCE_MS, is_short_of_memory=True).name == "01"
+    assert keys.next_to_force_out(2 * MIN_HOLD_MS, is_short_of_memory=False) is None
+    assert keys.next_to_force_out(2 * MIN_HOLD_MS, is_short_of_memory=True).name == "01"

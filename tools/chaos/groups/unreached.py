@@ -20,7 +20,7 @@ VIEWS: Final = "spray", "arcs", "hyparview", "partial_view"
 PARTS: Final = (
     "runtime/hosts/*",
     "runtime/transport/join*.py",
-    "protocols/founding.py",
+    "protocols/bootstrap.py",
     "protocols/dissemination/relay.py",
     "protocols/tcb/*",
     "protocols/vcube/*",

@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from causalcast.runtime.limits import LET_GO_S
+from causalcast.runtime.limits import DROP_LINK_S
 from chaos.sites import keys
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
 from chaos.sites.contents import DATABASES, markers_in, read_all
@@ -424,7 +424,7 @@ class Checks:
             return any(map(self._world.is_running, self._sites))
 
         # Removals go in steps, and the link to a former site keeps its frames for a while.
-        await asyncio.sleep(LET_GO_S)
+        await asyncio.sleep(DROP_LINK_S)
         with contextlib.ExitStack() as down:
             for site in self._sites:
                 down.enter_context(self._operator.kept_down(site))

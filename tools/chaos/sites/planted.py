@@ -156,8 +156,8 @@ PLANTED: Final = (
     Planted(
         "fork-wrong-side-gives-way",
         "protocols/tcb/forks.py",
-        "return ForkVerdict.GIVE_WAY if i_fail else ForkVerdict.PREVAIL",
-        "return ForkVerdict.PREVAIL if i_fail else ForkVerdict.GIVE_WAY",
+        "return ForkVerdict.YIELD if i_fail else ForkVerdict.PREVAIL",
+        "return ForkVerdict.PREVAIL if i_fail else ForkVerdict.YIELD",
         faults=("restore disk",),
     ),
     Planted(

@@ -597,7 +597,7 @@ def _overlaps(terms: CheckTerms, suspects: str) -> str:
     end = f"list_filter(({following})[1:1], lambda e: {is_end})"
     receipts = "list_filter(trail, lambda r: r.event = 'received' AND r.micros > 0)"
     attempts = f"list_transform({receipts}, lambda r: [r] || {end})"
-    are_rivals = f"""
+    are_competing = f"""
         a[1] < b[1] AND {_of("a", 1, "process")} <> {_of("b", 1, "process")}
         AND len(a) + len(b) > 2"""
     # Each attempt begins at least so long before the other ends.
@@ -605,8 +605,8 @@ def _overlaps(terms: CheckTerms, suspects: str) -> str:
         least({_of("a", -1, "micros")} - {_of("b", 1, "micros")}, {_of("b", -1, "micros")} - {_of("a", 1, "micros")})"""
 
     def pairs(condition: str) -> str:
-        rivals = f"list_filter(tries, lambda b: {are_rivals} AND {condition})"
-        return f"flatten(list_transform(tries, lambda a: list_transform({rivals}, lambda b: a || b)))"
+        competing = f"list_filter(tries, lambda b: {are_competing} AND {condition})"
+        return f"flatten(list_transform(tries, lambda a: list_transform({competing}, lambda b: a || b)))"
 
     # Within one process, two receipts followed by two acknowledgements are two attempts at once.
     own = f"list_filter(trail, lambda e: e.process = r.process AND e >= r AND e.event NOT IN {OF_PUBLISHER})"

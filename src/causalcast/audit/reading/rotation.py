@@ -72,10 +72,10 @@ def split_into_runs(files: Sequence[File]) -> list[list[File]]:
         if not runs or (is_start and generation(file.path) != generation(runs[-1][0].path)):
             runs.append([])
         runs[-1].append(file)
-    return [mended(run) for run in reversed(runs)]
+    return [with_lines_joined(run) for run in reversed(runs)]
 
 
-def mended(files: Sequence[File]) -> list[File]:
+def with_lines_joined(files: Sequence[File]) -> list[File]:
     """Return the files of one log. A line that a rotation split in two is given to the file that has its start."""
     found = {file.path: file for file in files}
     texts = sorted((file for file in files if file.form == "lines"), key=age)

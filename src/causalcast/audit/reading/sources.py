@@ -224,7 +224,7 @@ class _FileSearch:
         earlier = runs.keys() - self._named
         if earlier:
             self.earlier.append(rotation.split_into_runs([file for file in files if file.path in earlier]))
-        return rotation.mended([file for file in files if file.path not in earlier])
+        return rotation.with_lines_joined([file for file in files if file.path not in earlier])
 
     def _visible(self, root: str, entries: Sequence[ListedFile]) -> Iterator[ListedFile]:
         """Leave out bookkeeping, hidden directories and the output of other audits."""

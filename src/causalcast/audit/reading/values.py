@@ -89,8 +89,8 @@ def columns_of(titles: Sequence[str]) -> dict[str, int]:
     found: dict[str, int] = {}
     for index, title in enumerate(titles):
         name = title if title in FIELDS else field_named(title)
-        has_exact_rival = name != title and name in titles
-        if name is None or has_exact_rival:
+        has_exact_match = name != title and name in titles
+        if name is None or has_exact_match:
             continue
         if found.setdefault(name, index) != index:
             raise Unfit(f"two columns of one name, {name}: remove one")

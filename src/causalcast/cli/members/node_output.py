@@ -61,12 +61,12 @@ class NodeOutput:
         """Print that the member has just sent a message."""
         await self._print(_message_line("broadcast", Message(payload, tag, topic)))
 
-    async def close(self, *, is_for_good: bool) -> None:
+    async def close(self, *, is_final: bool) -> None:
         """Give the reader a moment for the last lines, and say if any are lost. The group must still be open."""
         writer = self.writer
         await writer.close(LAST_WORDS_SECONDS)
         self._is_closed = True
-        will_come_again = self._internals.redelivery is not None and not is_for_good
+        will_come_again = self._internals.redelivery is not None and not is_final
         if writer.unwritten and not (will_come_again or writer.broken.is_set()):
             print(
                 f"causalcast: {writer.unwritten + self._group.untaken:,} events are not printed, because the reader of "

@@ -28,7 +28,7 @@ from causalcast.datatypes.crdts.sequence import (
     Text,
     bounds,
     element_at,
-    epoch_of_rivals,
+    last_concurrent_epoch,
     position_of,
 )
 from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
@@ -152,7 +152,7 @@ class ItemSequence(Sequence):
         if content is None or (context.missed and self._timestamp(current) > context.timestamp):
             first = self.chunk_of(item)
             left_out = first is not None and first.content == MAX_EPOCH  # of a clone; its author sees the element
-            self._insert_deleted(operation, context, MAX_EPOCH if left_out else epoch_of_rivals(context))
+            self._insert_deleted(operation, context, MAX_EPOCH if left_out else last_concurrent_epoch(context))
         else:
             self._bury([_span(current)], context.epoch)
             Sequence.apply(self, (operation[0], [content], *operation[2:5]), context)

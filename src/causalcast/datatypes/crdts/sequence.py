@@ -231,9 +231,9 @@ class Sequence(DataType):
 
     def _seed(self, span: Span, context: Context) -> None:
         """Record a seed, and delete the later one of each pair of concurrent seeds."""
-        for timestamp, rival in self.seeds:
+        for timestamp, other in self.seeds:
             if not context.saw(timestamp):
-                self._delete([rival if context.timestamp < timestamp else span], epoch_of_rivals(context))
+                self._delete([other if context.timestamp < timestamp else span], last_concurrent_epoch(context))
         self.seeds.append((context.timestamp, span))
 
     def skip(self, operation: Any, context: Context) -> None:
@@ -478,7 +478,7 @@ class Text(Sequence):
         return "".join(contents)
 
 
-def epoch_of_rivals(context: Context) -> int:
+def last_concurrent_epoch(context: Context) -> int:
     """Return the last epoch in which a batch can be concurrent with this one.
 
     An element that loses against a concurrent operation stays as a tombstone until all have seen that operation too.

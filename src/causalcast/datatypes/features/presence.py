@@ -37,7 +37,7 @@ GONE_S: Final = 2.0
 """The values of a process go when it has been out of reach for so long."""
 PACE_S: Final = 0.02
 """Changes within this time leave as one note."""
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 """How often the links are looked at while any presence depends on them."""
 
 _ADVICE: Final = "assign the whole value"
@@ -146,7 +146,7 @@ class Announcer:
         self._dropped: set[ProcessId] = set()
         """Members whose values were dropped or ignored, and have to be asked for."""
         self._sending: asyncio.Handle | None = None
-        self._looking: asyncio.Handle | None = None
+        self._polling: asyncio.Handle | None = None
         table.announcer = self
 
     @property
@@ -164,14 +164,14 @@ class Announcer:
         """Begin. If `restarted`, the others may have values of an earlier process under this identity."""
         self._restarted = restarted
         self.repeat()
-        self._look_later()
+        self._poll_later()
 
     def stop(self) -> None:
         """Withdraw this process's values from the others if that can still be sent, and drop theirs."""
         if self._stopped:
             return
         self._stopped = True
-        for timer in filter(None, (self._sending, self._looking)):
+        for timer in filter(None, (self._sending, self._polling)):
             timer.cancel()
         if self._table.own or self._unsent:
             self._try(_Note([], whole=True, asks=False))
@@ -182,8 +182,8 @@ class Announcer:
         """Set or remove a value of this process. Raises `InvalidValueError` beyond `PRESENCE_BYTES`."""
         table = self._table
         limit = min(PRESENCE_BYTES, self._group.payload_limit // 4)
-        rivals = table.rooms.get(key[0], {}).get(key[1], {}).values()
-        entry = None if value is None else (max([self._now_us(), *(time + 1 for time, _ in rivals)]), value)
+        candidates = table.rooms.get(key[0], {}).get(key[1], {}).values()
+        entry = None if value is None else (max([self._now_us(), *(time + 1 for time, _ in candidates)]), value)
         if table.own_bytes + _size(key, entry) - _size(key, table.own.get(key)) > limit:
             raise refusal(key[1], "added to the presence", f"at most {limit:,} bytes of presence in one process")
         self._unsent.add(key)
@@ -210,21 +210,21 @@ class Announcer:
             self._table.change(origin, dict(note.entries), whole=note.whole)
         elif note.entries:  # it was passed on by another member, and its process may have ended long ago
             self._dropped.add(origin)
-        self._look_later()
+        self._poll_later()
 
     def _reachable(self) -> set[ProcessId]:
         return set(self._group.reachable())
 
-    def _look_later(self) -> None:
-        if self._looking is not None:
+    def _poll_later(self) -> None:
+        if self._polling is not None:
             return
         shows_others = bool(self._table.by_process.keys() - {_OWN})
         if self._restarted or self._dropped or shows_others:
-            self._looking = self._loop.call_later(LOOK_S, self._look)
+            self._polling = self._loop.call_later(POLL_INTERVAL_S, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Drop the values of processes that stay out of reach, and ask for those that are back."""
-        self._looking = None
+        self._polling = None
         reachable = self._reachable()
         members = set(self._group.members)
         now = self._loop.time()
@@ -242,7 +242,7 @@ class Announcer:
                 self._dropped.add(owner)
                 self._table.change(owner, {}, whole=True)
         self._dropped &= members
-        self._look_later()
+        self._poll_later()
 
     def _send_later(self, seconds: float = PACE_S) -> None:
         if self._sending is None and not self._stopped:
@@ -260,7 +260,7 @@ class Announcer:
             self._whole = False
             self._asks = False
         else:
-            self._send_later(LOOK_S)
+            self._send_later(POLL_INTERVAL_S)
 
     def _try(self, note: _Note) -> bool:
         try:

@@ -144,7 +144,7 @@ class Follower(ReplicaBase):
             host.check_open()
         except CausalcastError as error:
             return str(error)
-        return host.problem if host.is_cut_off else ""
+        return host.problem if host.is_disconnected else ""
 
     def batch(self) -> AbstractAsyncContextManager[None]:
         """Have a member make the writes of an `async with` block as one batch, after all that this follower has seen.

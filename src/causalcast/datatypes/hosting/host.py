@@ -161,7 +161,7 @@ class GroupHost(DocumentOwner):
         self.reopens = False
         self.finished = asyncio.Event()
         """An event that is set when `ended` becomes true."""
-        self.given_up = 0
+        self.discarded_batches = 0
         """The own lost batches that could not be applied again, here and at the hosts before."""
         self._answers_for: Callable[[str], bool] | None = None
         self._replaying = False
@@ -191,7 +191,7 @@ class GroupHost(DocumentOwner):
             self.expiring = previous.expiring
             self.records = previous.records
             self.lost = previous.lost
-            self.given_up = previous.given_up
+            self.discarded_batches = previous.discarded_batches
 
     @property
     def name(self) -> str:
@@ -238,7 +238,7 @@ class GroupHost(DocumentOwner):
     async def prepare_leave(self, timeout: float | None) -> None:
         """Return once a leave would lose nothing. Raises `LastHolderError`, and the host then goes on."""
         if not self.ended:
-            await self.internals.wait_to_be_heard(timeout)
+            await self.internals.wait_until_safe_to_leave(timeout)
             await self.holder.drop_all(timeout)
         elif not (self.reopens or isinstance(self.failure, EvictedError)):
             self.check_open()
@@ -253,7 +253,7 @@ class GroupHost(DocumentOwner):
             self._watcher.cancel()
         try:
             if self._server is not None and not self.ended:
-                await self._server.say_farewell(timeout)
+                await self._server.announce_shutdown(timeout)
             if not (leave or self.ended):
                 self.store()
         finally:
@@ -487,7 +487,7 @@ class GroupHost(DocumentOwner):
             done = event.certain and self._replayer.replay(event.dot.origin, event.payload)
         finally:
             self._replaying = False
-        self.given_up += not done
+        self.discarded_batches += not done
         return done
 
     def _reopening(self) -> NoRoomError:

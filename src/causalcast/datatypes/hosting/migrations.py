@@ -65,10 +65,10 @@ class Migrations:
         self._host = host
         self._claims: set[_Claim] = set()
 
-    def hear(self, rival: Tag) -> None:
+    def hear(self, other: Tag) -> None:
         """Take another member's claim."""
         for claim in self._claims:
-            if rival.saw(claim.tag.dot) or rival.origin > claim.tag.origin:
+            if other.saw(claim.tag.dot) or other.origin > claim.tag.origin:
                 claim.is_beaten = True
 
     async def run[T](self, function: Callable[[], T]) -> T:

@@ -83,11 +83,11 @@ class Snapshot:
                 fields = fields.get(each) if isinstance(fields, dict) else None
             if not isinstance(fields, dict) or name not in fields:
                 continue
-            rivals = [note[path] for note in notes if type(note.get(path)) is type(winner)]
+            candidates = [note[path] for note in notes if type(note.get(path)) is type(winner)]
             if isinstance(winner, list):
-                rivals = [ordered(elements(each for rival in rivals for each in rival))]  # type: ignore[union-attr]
+                candidates = [ordered(elements(each for other in candidates for each in other))]  # type: ignore[union-attr]
                 winner = ordered(elements(winner))  # noqa: PLW2901
-            if fields[name] in rivals and fields[name] != winner:
+            if fields[name] in candidates and fields[name] != winner:
                 fields[name] = winner
                 self.resolved[path] = winner
 

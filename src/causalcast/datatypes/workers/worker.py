@@ -233,7 +233,7 @@ class Worker(Replica):
     async def _replicated(self, quorum: Quorum) -> None:
         """Wait as `Replica._replicated` does. After an eviction, first wait until the lost writes are made again."""
         first = self._host
-        given_up = self._host.given_up
+        discarded_batches = self._host.discarded_batches
 
         def has_replayed() -> bool:
             """Return whether no lost write is still to be made again. Raises if the host has ended before that."""
@@ -245,8 +245,8 @@ class Worker(Replica):
         async def once_replayed() -> None:
             await poll_until(has_replayed, every_s=SLOW_POLL_S)
             host = self._host
-            has_given_up_writes = host is not first and host.given_up > given_up
-            if has_given_up_writes:
+            has_discarded_writes = host is not first and host.discarded_batches > discarded_batches
+            if has_discarded_writes:
                 raise EvictedError(f"{self.group.name} was evicted, and could not apply some writes again; see `lost`")
             await Replica._replicated(self, quorum)
 

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from causalcast.lab.sweeps.code import UserModule
     from causalcast.protocols import Stack
 
-PATIENCE_S: Final = 60.0
+ANSWER_TIMEOUT_S: Final = 60.0
 """How long a member may take to answer."""
 
 
@@ -57,9 +57,9 @@ class MemberProcess:
             )
         self.send(own, pickle.dumps(make))
 
-    def ask(self, command: str, *given: object, patience: float = PATIENCE_S) -> Any:
+    def ask(self, command: str, *given: object, timeout_s: float = ANSWER_TIMEOUT_S) -> Any:
         """Return what the member's coroutine `command` returns. Raises `MeasurementError`."""
-        return ask_all([self], command, *given, patience=patience)[self.name]
+        return ask_all([self], command, *given, timeout_s=timeout_s)[self.name]
 
     def send(self, *message: object) -> None:
         """Send to the child. If it has ended, `answer` says so."""
@@ -87,7 +87,7 @@ class MemberProcess:
 
 
 def ask_all(
-    members: Iterable[MemberProcess], command: str, *given: object, patience: float = PATIENCE_S
+    members: Iterable[MemberProcess], command: str, *given: object, timeout_s: float = ANSWER_TIMEOUT_S
 ) -> dict[str, Any]:
     """Have all members carry out a command at once, and return their answers by name. Raises `MeasurementError`."""
     waiting: dict[Any, MemberProcess] = {member.pipe: member for member in members}
@@ -95,8 +95,8 @@ def ask_all(
     for member in waiting.values():
         member.send(command, given)
     while waiting:
-        if not (ready := wait(list(waiting), patience)):
-            raise MeasurementError(f"{next(iter(waiting.values())).name} has not answered for {patience:g} s")
+        if not (ready := wait(list(waiting), timeout_s)):
+            raise MeasurementError(f"{next(iter(waiting.values())).name} has not answered for {timeout_s:g} s")
         for member in map(waiting.pop, ready):
             answers[member.name] = member.answer()
     return answers

@@ -21,7 +21,7 @@ from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import probe
 from causalcast.lab.model import recording
 from causalcast.lab.sockets import clocks
-from causalcast.lab.sockets.children import PATIENCE_S, MemberEndedError, MemberProcess
+from causalcast.lab.sockets.children import ANSWER_TIMEOUT_S, MemberEndedError, MemberProcess
 from causalcast.lab.sockets.member import SocketMember
 from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
@@ -94,7 +94,7 @@ class _Conductor:
         with importable(run.own):
             self._layout = run.spec.layout(run.seed)
         pauses_ns = sum(fault.for_ns for fault in self._layout.faults if isinstance(fault, Pause))
-        self._patience_s = PATIENCE_S + pauses_ns / 1e9
+        self._answer_timeout_s = ANSWER_TIMEOUT_S + pauses_ns / 1e9
         self._alive: list[MemberProcess] = []
 
     def lead(self, wishes: Wishes, host: str) -> Iterator[MemberReport]:
@@ -143,7 +143,7 @@ class _Conductor:
         answers = []
         for member in list(self._alive):
             try:
-                answers.append(member.ask(command, *given, patience=self._patience_s))
+                answers.append(member.ask(command, *given, timeout_s=self._answer_timeout_s))
             except MemberEndedError:
                 if not (self._folder / member.name).exists():
                     raise
@@ -154,11 +154,11 @@ class _Conductor:
         secret = self._together(secrets.token_hex)[0]
         for turn in range(tasks):  # A contact must be there before those who join through it.
             self._together(partial(self._ask, "open", addresses, secret) if turn == self._number else list)
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + ANSWER_TIMEOUT_S
 
         def is_connected() -> bool:
             if not (connected := all(self._ask("connected"))) and time.monotonic() > deadline:
-                raise MeasurementError(f"the members did not connect within {PATIENCE_S:g} s")
+                raise MeasurementError(f"the members did not connect within {ANSWER_TIMEOUT_S:g} s")
             return connected
 
         block_until(lambda: all(self._together(is_connected)), every_s=SLOW_POLL_S)
@@ -173,11 +173,11 @@ class _Conductor:
         active_ns = end_of_faults_ns(self._layout)
         quiet_s = QUIET_S if all(isinstance(fault, Crash) for fault in self._layout.faults) else RECOVERY_S
 
-        def look() -> tuple[int, int]:
+        def poll() -> tuple[int, int]:
             return time.monotonic_ns() - zero_ns, max(self._ask("active"), default=zero_ns) - zero_ns
 
         while True:
-            times, activities = zip(*self._together(look), strict=True)
+            times, activities = zip(*self._together(poll), strict=True)
             active_ns = max(active_ns, *activities)
             if until_ns is not None:
                 if min(times) >= until_ns:

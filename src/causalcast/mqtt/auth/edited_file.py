@@ -67,17 +67,17 @@ class EditedFile[T]:
     def reload(self) -> None:
         """Take the file as complete, unless a writer is known to have it open."""
         if not self._path.is_fifo():  # a pipe can be read only once
-            self._look()
+            self._poll()
             self._is_declared_complete = True
             if self._changes.is_being_written:
                 logger.warning("MQTT: does not reload %s yet, since a program is still writing it", self._path)
 
     def is_due(self) -> bool:
         """Return whether `refresh` has something to read."""
-        self._look()
+        self._poll()
         return self._is_complete() or (self._is_unread and not self._changes.is_being_written)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         if (change := self._changes.take()) is None:
             return
         self._is_unread = True
@@ -103,7 +103,7 @@ class EditedFile[T]:
         self._is_torn = False
         try:
             data = await asyncio.to_thread(self._read, self._path)
-            self._look()
+            self._poll()
             if self._is_torn:
                 return
             if is_complete:
@@ -111,7 +111,7 @@ class EditedFile[T]:
                 self._last_change_at = math.inf
             self.content = await asyncio.to_thread(self._next_content, data, is_complete=is_complete)
         except SecretError as error:
-            self._look()
+            self._poll()
             if is_complete and not self._is_torn:
                 self.damage = str(error)
                 self._first_change_at = math.inf

@@ -55,9 +55,9 @@ class MqttLogins:
         if access.needs_hash(login) or access.is_outdated() or self._would_cut_short(login, request):
             self._pending[connection] = asyncio.create_task(self._admit_later(connection, request, login))
         else:
-            self._let_in(connection, request, login)
+            self._admit(connection, request, login)
 
-    def _let_in(self, connection: MqttConnection, request: ConnectRequest, login: MqttLogin) -> None:
+    def _admit(self, connection: MqttConnection, request: ConnectRequest, login: MqttLogin) -> None:
         self._accept(connection, request, self._access.user_of(login))
         if self._access.rests_on_password(login):
             self._verified[connection] = login
@@ -71,7 +71,7 @@ class MqttLogins:
             await poll_until(lambda: not self._would_cut_short(login, request), deadline=time.monotonic() + TAKEOVER_S)
             await access.verify(login)  # which does nothing, unless the password file has changed meanwhile
             if connection.state is VERIFYING:
-                self._let_in(connection, request, login)
+                self._admit(connection, request, login)
         except PacketError as error:
             connection.fail(error)
         self._pending.pop(connection, None)

@@ -24,7 +24,7 @@ from causalcast.protocols.tcb.snapshots.snapshot import (
     VectorsState,
     encode_state,
 )
-from causalcast.protocols.tcb.state.members import MEMBER, Other
+from causalcast.protocols.tcb.state.members import MEMBER, PeerRecord
 from causalcast.protocols.tcb.state.membership_snapshot import EvictionsState, JoinsState, MembershipState
 from causalcast.protocols.tcb.state.phantoms import PhantomsState
 from causalcast.protocols.tcb.wire.digests import SUFFIXED_RUNS
@@ -73,7 +73,7 @@ def snapshot_of(
     spoken = {other: 0 for other in others if any(heard[other])} | {each.origin: each.number for each in phantoms}
     membership = MembershipState(
         state=MEMBER,
-        others={other: Other(open=True) for other in others},
+        others={other: PeerRecord(open=True) for other in others},
         gone=(),
         forgettable=(),
         farewells={},

@@ -16,7 +16,7 @@ from causalcast.protocols.tcb.multicast.layer import Multicast
 from causalcast.protocols.tcb.multicast.wants import Wants
 from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.protocols.tcb.state.ledger import DotLedger
-from causalcast.protocols.tcb.votes import Departure, Votes
+from causalcast.protocols.tcb.votes import DepartedVoter, Votes
 from causalcast.protocols.tcb.wire.messages import Lacking, LeaveDot
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.stacks import StackProcess
     from causalcast.protocols.tcb.wire.messages import Dotted, Have, PayloadId
 
-_UNKNOWN: Final = Departure(None, may_vote=False)
+_UNKNOWN: Final = DepartedVoter(None, may_vote=False)
 
 
 class EarlierMembership(DotMembership, Earlier):
@@ -101,8 +101,8 @@ class EarlierVotes(Votes, Earlier):
         else:
             self.count_again()
 
-    def _departures(self, unstable: list[Dotted]) -> dict[ProcessId, Departure]:
-        return {dot.origin: Departure(dot.absent, may_vote=True) for dot in unstable if isinstance(dot, LeaveDot)}
+    def _departures(self, unstable: list[Dotted]) -> dict[ProcessId, DepartedVoter]:
+        return {dot.origin: DepartedVoter(dot.absent, may_vote=True) for dot in unstable if isinstance(dot, LeaveDot)}
 
     def _is_majority(self, voters: set[ProcessId], name: ProcessId, accused: frozenset[ProcessId]) -> bool:
         if self.rules >= (0, 6):

@@ -67,7 +67,7 @@ class EarlierRepairer(Repairer, Earlier):
 
     def _ask_after_lapse(self, topic: PubSubTopic, members: int, *, has_carried: bool) -> None:
         topic.repair.has_lapsed = True
-        self.doubt(topic)
+        self.ask_all_members(topic)
 
     def _invite_after_lapse(self, topic: PubSubTopic, peer: int) -> None:
         """Do nothing, since these earlier releases do not invite peers to request missing messages."""

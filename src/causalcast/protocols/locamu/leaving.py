@@ -33,22 +33,24 @@ if TYPE_CHECKING:
 
 
 def _staying_ancestors(tree: Neighbourhood) -> list[ProcessId]:
-    return [peer for peer in tree.ancestors if peer not in tree.fellow_leavers]
+    return [peer for peer in tree.ancestors if peer not in tree.concurrent_leavers]
 
 
 def owed_counts(tree: Neighbourhood) -> dict[Row, int]:
     """Return the streams whose last message a leaving node must still hand over, each with that message's number."""
     creditors = _staying_ancestors(tree)
-    if tree.fellow_leavers and not creditors:
+    if tree.concurrent_leavers and not creditors:
         # Leave out nodes that have never reported: like a sibling behind NAT, they may seem to lack everything forever.
         links = tree.above.log.links
-        creditors = [peer for peer, link in links.items() if link.told is not None and peer not in tree.fellow_leavers]
+        creditors = [
+            peer for peer, link in links.items() if link.told is not None and peer not in tree.concurrent_leavers
+        ]
     return tree.above.counts_lacked_by(creditors) if creditors else {}
 
 
 def able_to_take_over(tree: Neighbourhood, peers: Iterable[ProcessId]) -> list[ProcessId]:
     """Return the `peers` that are not leaving and, if an ancestor remains, can pass messages up to it."""
-    staying = {peer: at.path for peer, at in tree.view.near.items() if peer not in tree.fellow_leavers}
+    staying = {peer: at.path for peer, at in tree.view.near.items() if peer not in tree.concurrent_leavers}
     ancestors = {staying[peer] for peer in _staying_ancestors(tree)}
     with_way_up = set(ancestors)
     for path in sorted(staying.values(), key=len):

@@ -16,7 +16,7 @@ Four rules of ours keep a backlog from harming anybody. They apply in a lean tre
 |---|---|---|
 | shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces half of the largest rows | `_shed` |
 | patience | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
-| relay | An ancestor that lags gets the messages of other subtrees from one node, not from each child | `_spare` |
+| relay | An ancestor that lags gets other subtrees' messages from one node, not from each child | `_defer_backlog` |
 | vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
 
 | Algorithm 1 | Here |
@@ -66,7 +66,7 @@ COLLECT_BYTES_PER_ROW: Final = 2**10
 """The bytes that each message stream adds to `COLLECT_BYTES`, because a garbage collection scans all streams."""
 SLOW_LINE_BYTES: Final = 32 * 2**10
 """The bytes that a slow network link carries in one report interval. A smaller backlog may be sent over it twice."""
-PATIENCE_TIMERS: Final = 8
+DEFERRAL_TIMERS: Final = 8
 """The report intervals without progress to wait for a nearer node, which may be dialling, to catch a peer up."""
 RELAY_TIMERS: Final = 60
 """The report intervals for which a node serves a lagging ancestor itself, after no other node has caught it up."""
@@ -95,7 +95,7 @@ class NearLink(msgspec.Struct, array_like=True):
 
     The value may be `EVERYTHING` while each new message is sent to the node immediately.
     """
-    patience: int = 0
+    deferral: int = 0
     """The report intervals left in which a nearer node, and not this one, is to send the near node its backlog."""
     vouched: dict[Row, int] | None = None
     """By stream, the number that the near node says all its own near nodes have; `None` until it was asked."""
@@ -185,7 +185,7 @@ class LoCaMu(Dissemination):
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         self._port = port
-        self._around = neighbourhood
+        self._neighbourhood = neighbourhood
         self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near}, spares=True)
         self._direct: dict[ProcessId, int] = {}
         """The near nodes that are sent each new message immediately, each with its rank in the order of sending."""
@@ -208,9 +208,9 @@ class LoCaMu(Dissemination):
         self._take(message)
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        if sender == self._around.view.contact and isinstance(message, Copy):
+        if sender == self._neighbourhood.view.contact and isinstance(message, Copy):
             self._take(message)
-        elif self._around.hears(sender):
+        elif self._neighbourhood.hears(sender):
             link = self.log.links[sender]
             if isinstance(message, Copy):
                 self._copy(sender, link, message)
@@ -231,8 +231,8 @@ class LoCaMu(Dissemination):
         if self._is_new(copy):
             if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
                 # The message has bypassed a nearer node, perhaps a slow parent.
-                for peer in self._direct_among(self._at_and_above(self._around.view.path)):
-                    self._spare(peer)
+                for peer in self._direct_among(self._at_and_above(self._neighbourhood.view.path)):
+                    self._defer_backlog(peer)
             self.upward(self._take(copy))
 
     def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
@@ -241,7 +241,7 @@ class LoCaMu(Dissemination):
         The copies are the rest of a batch whose first message has just come from `sender`. They are declined if they
         have bypassed a nearer node, since each may then trigger the rule *relay*.
         """
-        is_taken = sender in self._direct and self._around.hears(sender) and self._take_run(copies, port, sender)
+        is_taken = sender in self._direct and self._neighbourhood.hears(sender) and self._take_run(copies, port, sender)
         if is_taken:
             told = self.log.links[sender].told
             assert told is not None
@@ -299,7 +299,7 @@ class LoCaMu(Dissemination):
             elif link.vouched:
                 link.vouched.pop((origin, topic), None)
         if first:
-            self._around.changed()
+            self._neighbourhood.changed()
 
     def _refresh(self, sender: ProcessId, link: NearLink, refresh: Refresh) -> None:
         if refresh.is_answer:
@@ -338,7 +338,7 @@ class LoCaMu(Dissemination):
                 # This is the first message since a timer, or since `_direct` has changed.
                 for peer in self._direct:
                     log.links[peer].served = EVERYTHING
-            if (isolation := self._around.view.isolation) is not None:
+            if (isolation := self._neighbourhood.view.isolation) is not None:
                 isolation.note(row, is_own=self._is_own(copy.origin))
             recipients = self._find_recipients(row)
             self._recipients[row] = recipients
@@ -423,7 +423,7 @@ class LoCaMu(Dissemination):
 
     def note_undelivered(self, ancestor: ProcessId, rows: Iterable[tuple[str, str, int]]) -> None:
         """Record in `isolation` the kept messages that the departing last `ancestor` lacks, given its final `rows`."""
-        view = self._around.view
+        view = self._neighbourhood.view
         assert view.isolation is not None
         unreported = {(origin, topic): counter for origin, topic, counter in rows}
         for copy in self.latest():
@@ -467,17 +467,17 @@ class LoCaMu(Dissemination):
     def _carries(self, peer: ProcessId, row: Row) -> bool:
         origin, topic = row
         if topic == UP:
-            return is_within(self._around.name_of(origin), self._around.view.near[peer].path)
+            return is_within(self._neighbourhood.name_of(origin), self._neighbourhood.view.near[peer].path)
         if LABELLED in origin:
             return carries_label(self.log.interests.get(peer, ""), origin.partition(LABELLED)[2])
         # Nodes just outside a scope carry it too, which keeps the order between topics on a detour outside the scope.
-        return not topic or hops_to_scope(self._around.view.near[peer].path, topic) <= self._around.reach
+        return not topic or hops_to_scope(self._neighbourhood.view.near[peer].path, topic) <= self._neighbourhood.reach
 
     def _carriers(self, row: Row) -> Collection[ProcessId]:
         """Return the near nodes that must receive the stream `row`. Only a scoped topic needs a check of each node."""
         origin, topic = row
         if topic == UP:
-            return self._at_and_above(self._around.name_of(origin))
+            return self._at_and_above(self._neighbourhood.name_of(origin))
         links = self.log.links
         if LABELLED in origin:
             label = origin.partition(LABELLED)[2]
@@ -493,7 +493,7 @@ class LoCaMu(Dissemination):
         holders = self._recipients.holders
         if holders is None:
             holders = {}
-            for peer, position in self._around.view.near.items():
+            for peer, position in self._neighbourhood.view.near.items():
                 holders.setdefault(position.path, []).append(peer)
             self._recipients.holders = holders
         return [peer for each in lineage(path) for peer in holders.get(each, ())]
@@ -581,22 +581,22 @@ class LoCaMu(Dissemination):
         link.served = max(link.served, self.log.end)
 
     def _live(self) -> list[ProcessId]:
-        suspects = self._around.view.suspects
+        suspects = self._neighbourhood.view.suspects
         return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
 
     def _first_live(self) -> list[ProcessId]:
         """Return the live near nodes with no live node in between, except ones that a nearer node is to catch up."""
-        view = self._around.view
+        view = self._neighbourhood.view
         first = []
         live = {view.near[peer].path: peer for peer in self._live()}
         known = {position.path for position in view.near.values()}
         for path, peer in live.items():
-            if self.log.links[peer].patience and self._is_spared_parent(peer):
+            if self.log.links[peer].deferral and self._is_spared_parent(peer):
                 # A lagging parent is left to the grandparent. The root has no parent, and is left to its first child.
                 has_sibling_ahead = any(parent(each) == path and each < view.path for each in live)
                 if parent(path) in live or has_sibling_ahead:
                     continue
-            nearer = known if self.log.links[peer].patience else live.keys()
+            nearer = known if self.log.links[peer].deferral else live.keys()
             if nearer.isdisjoint(between(view.path, path)):
                 first.append(peer)
         return first
@@ -617,28 +617,28 @@ class LoCaMu(Dissemination):
 
     def returned(self, peer: ProcessId) -> None:
         """Handle that `peer` is trusted again, so that a large backlog crosses its network link only once."""
-        due = self._due(peer) if self._around.view.is_lean else []
+        due = self._due(peer) if self._neighbourhood.view.is_lean else []
         self.log.links[peer].relaying = 0
         if self._is_spared_parent(peer):
-            self._spare(peer)
+            self._defer_backlog(peer)
         elif self._bytes_at(due) > SLOW_LINE_BYTES:
-            self.log.links[peer].patience = self._patience_for(due[0])
+            self.log.links[peer].deferral = self._deferral_for(due[0])
 
     def _is_spared_parent(self, peer: ProcessId) -> bool:
-        view = self._around.view
+        view = self._neighbourhood.view
         return self.log.spares and view.near[peer].path == parent(view.path)
 
-    def _spare(self, peer: ProcessId) -> None:
+    def _defer_backlog(self, peer: ProcessId) -> None:
         """Leave the backlog of `peer` to another node for a while, if `peer` is an ancestor that lags.
 
         Say a hub was down while the root sent 2 MB to its twenty sites. Each site is nearest to the hub, and has all
         that it lacks. Without this rule they would upload 40 MB, although the root sends the same.
         """
-        view = self._around.view
+        view = self._neighbourhood.view
         link = self.log.links[peer]
-        may_begin = self.log.spares and view.is_lean and not (link.patience or link.relaying or self._is_over_limit)
+        may_begin = self.log.spares and view.is_lean and not (link.deferral or link.relaying or self._is_over_limit)
         if may_begin and is_within(view.path, view.near[peer].path) and (position := self._lag(peer)) is not None:
-            link.patience = self._patience_for(position)
+            link.deferral = self._deferral_for(position)
             self._choose_direct()
 
     def _lag(self, peer: ProcessId) -> int | None:
@@ -647,7 +647,7 @@ class LoCaMu(Dissemination):
         size = 0
         for row, positions in log.positions.items():
             last = log.kept[positions[-1]]
-            is_below = is_within(self._around.name_of(last.origin), self._around.view.path)
+            is_below = is_within(self._neighbourhood.name_of(last.origin), self._neighbourhood.view.path)
             if not self._is_own(last.origin) and not is_below and self._lacks(peer, last):
                 start = self._count_up_to(row, self._has(peer, row))
                 size += self._bytes_at(positions[start : start + SLOW_LINE_BYTES // BYTES_PER_COPY + 1])
@@ -655,8 +655,8 @@ class LoCaMu(Dissemination):
                     return positions[start]
         return None
 
-    def _patience_for(self, position: int) -> int:
-        return PATIENCE_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
+    def _deferral_for(self, position: int) -> int:
+        return DEFERRAL_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
 
     # reporting and forgetting
 
@@ -688,7 +688,7 @@ class LoCaMu(Dissemination):
             log.timing = False
         self._recipients.clear()
         # A joining node drops nothing yet, since it learns its near nodes only after its parent's kept messages.
-        if not self._around.view.contact:
+        if not self._neighbourhood.view.contact:
             self._collect_and_report(serves_late=is_periodic)
             if is_periodic:
                 log.ages = (log.end, log.ages[0]) if log.timing else (log.end, log.end)
@@ -706,7 +706,7 @@ class LoCaMu(Dissemination):
         for peer in self._live():
             link = log.links[peer]
             rows = carried[peer]
-            if serves_late and (rows or link.patience or link.relaying):
+            if serves_late and (rows or link.deferral or link.relaying):
                 self._serve_if_late(peer, rows)
             elif serves_late:
                 link.served = log.end
@@ -716,7 +716,7 @@ class LoCaMu(Dissemination):
                 self._port.send((peer,), Vouched(vouched))
 
     def _bound_backlog(self) -> None:
-        if not self._around.view.is_lean:
+        if not self._neighbourhood.view.is_lean:
             self._evict_for_backlog()
         elif self._is_over_limit:
             self._shed()
@@ -733,19 +733,19 @@ class LoCaMu(Dissemination):
         has_progressed = first != min(link.served, log.end)
         link.served = first
         link.relaying = max(link.relaying - 1, 0)
-        if link.patience:
+        if link.deferral:
             lags = (first < log.end and self._lag(peer) is not None) if self._is_spared_parent(peer) else is_late
             # Messages that a live node lacks are never dropped, so stop deferring to others at the memory limit.
             if not lags or self._is_over_limit:
-                link.patience = 0
+                link.deferral = 0
             else:
-                link.patience = self._patience_for(first) if has_progressed else link.patience - 1
-            if not link.patience:
+                link.deferral = self._deferral_for(first) if has_progressed else link.deferral - 1
+            if not link.deferral:
                 link.relaying = RELAY_TIMERS if lags else 0
                 self.reroute()
         elif is_late:
-            self._spare(peer)
-        if is_late and not link.patience:
+            self._defer_backlog(peer)
+        if is_late and not link.deferral:
             self.serve(peer)
         elif first < log.end:
             self._wake()
@@ -757,7 +757,7 @@ class LoCaMu(Dissemination):
         vouchers = {peer: voucher for peer in unshown if (voucher := self._voucher(peer))}
         for peer, voucher in vouchers.items():
             log.links[peer].is_stale = True
-            if peer in self._around.view.suspects and log.links[voucher].vouched is None:
+            if peer in self._neighbourhood.view.suspects and log.links[voucher].vouched is None:
                 log.links[voucher].vouched = {}
                 self._port.send((voucher,), Vouch())
         carriers = {row: self._carriers(row) for row in log.seen}
@@ -798,7 +798,7 @@ class LoCaMu(Dissemination):
         stream that it has forgotten. No copy can be in flight from `peer`, which sends none before this node's first
         report. Without this rule, two of the root's children behind NAT would keep all messages for each other.
         """
-        view = self._around.view
+        view = self._neighbourhood.view
         links = self.log.links
         if links[peer].shown is not None or not view.is_lean:
             return ""
@@ -894,7 +894,7 @@ class LoCaMu(Dissemination):
         positions = log.positions[row]
         oldest = log.kept[positions[0]]
         counts = (self._has(peer, row) for peer in live if self.takes(peer, row))
-        view = self._around.view
+        view = self._neighbourhood.view
         below = [peer for peer, at in view.near.items() if is_within(at.path, view.path)]
         goes_down = LABELLED in oldest.origin and 0 < sum(self.takes(peer, row) for peer in below) < len(below)
         is_spared = self._is_own(oldest.origin) and not (self.sheds_own or (goes_down and live))
@@ -928,8 +928,8 @@ class LoCaMu(Dissemination):
         log = self.log
         if log.foreign_bytes > KEPT_BYTES:
             oldest = next(iter(log.kept.values()))
-            for peer in [each for each in self._around.view.suspects if self._lacks(each, oldest)]:
-                self._around.evict(peer)
+            for peer in [each for each in self._neighbourhood.view.suspects if self._lacks(each, oldest)]:
+                self._neighbourhood.evict(peer)
 
     # a tree that changes
 
@@ -971,8 +971,8 @@ class LoCaMu(Dissemination):
 
     def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
         """Return a test of whether a near node of the new node `twin` may lack a message. Only these must be copied."""
-        view = self._around.view
-        peers = [peer for peer, at in view.near.items() if self._around.is_near(view.near[twin].path, at.path)]
+        view = self._neighbourhood.view
+        peers = [peer for peer, at in view.near.items() if self._neighbourhood.is_near(view.near[twin].path, at.path)]
         return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)
 
     def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:

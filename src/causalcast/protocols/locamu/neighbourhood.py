@@ -100,11 +100,11 @@ class FixedTree(Membership):
         self.group = roster.group
         self.reach = f + 1
         self._port = port
-        self.fellow_leavers: set[ProcessId] = set()
+        self.concurrent_leavers: set[ProcessId] = set()
         """The near nodes that have left concurrently with this node, or immediately after it."""
         tree = layout(roster.names or (port.name,), children)
         near = tree.within(self.name, self.reach)
-        self.founding = (roster.names or (port.name,), children)
+        self.initial_layout = (roster.names or (port.name,), children)
         """The initial names and the fan-out from which the tree was laid out, as far as this node was told."""
         self.view = TreeView(tree.paths[self.name], {}, stage=self.first_stage)
         self.view.near = {name: TreePosition(path) for name, path in near.items() if self.is_near(self.view.path, path)}
@@ -188,13 +188,13 @@ class Neighbourhood(FixedTree):
     def addresses(self, peers: Iterable[ProcessId]) -> list[tuple[str, str]]:
         """Return the name and address of each of the near nodes `peers` that is not leaving."""
         directory = self.directory
-        staying = (peer for peer in peers if peer not in self.fellow_leavers)
+        staying = (peer for peer in peers if peer not in self.concurrent_leavers)
         return [(peer, directory.where(peer)) for peer in staying] if directory else []
 
     def _note_isolation(self, gone: Gone) -> None:
         """Record that this subtree is disconnected, if `gone` announces the departure of its last near ancestor."""
         view = self.view
-        staying = [peer for peer in self.ancestors if peer not in self.fellow_leavers]
+        staying = [peer for peer in self.ancestors if peer not in self.concurrent_leavers]
         if self.directory and staying == [gone.name] and view.path.count(".") >= self.reach:
             self._isolate(gone, view.path)
             self.above.note_undelivered(gone.name, gone.rows)
@@ -219,7 +219,7 @@ class Neighbourhood(FixedTree):
             self._remove(Gone(peer, evicted=False))
         elif peer in self.view.near:
             # The peer sends this node no `Gone` if it has received this node's `Gone` first.
-            self.fellow_leavers.add(peer)
+            self.concurrent_leavers.add(peer)
 
     def expelled(self, by: ProcessId) -> None:
         """End this node's membership, because the near node `by` says that it is evicted."""
@@ -352,7 +352,7 @@ class Neighbourhood(FixedTree):
                 self.expelled(sender)
             case Gone(name) if name == sender and view.phase == "gone":
                 self._note_isolation(message)
-                self.fellow_leavers.add(name)
+                self.concurrent_leavers.add(name)
             case Gone(name) if name in view.near and self.hears(sender):
                 self._remove(message)
 

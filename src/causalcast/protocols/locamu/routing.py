@@ -186,8 +186,8 @@ class RoutedLoCaMu(LoCaMu):
 
     def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
         """Set the initial routes of `topic` to `subscribers`, which are among the tree's initial nodes."""
-        view = self._around.view
-        carrying = _carrying(tuple(subscribers), *self._around.founding)
+        view = self._neighbourhood.view
+        carrying = _carrying(tuple(subscribers), *self._neighbourhood.initial_layout)
         route = self.routes.topics.setdefault(topic, Route())
         route.phase = "carrier" if view.path in carrying else ""
         route.carriers = {peer: 0 for peer, position in view.near.items() if position.path in carrying}
@@ -209,7 +209,7 @@ class RoutedLoCaMu(LoCaMu):
 
     @property
     def _path(self) -> str:
-        return self._around.view.path
+        return self._neighbourhood.view.path
 
     @property
     def _parent(self) -> ProcessId:
@@ -220,7 +220,7 @@ class RoutedLoCaMu(LoCaMu):
         above = parent(path)
         if above == self._path:
             return self._port.name
-        return next((peer for peer, position in self._around.view.near.items() if position.path == above), "")
+        return next((peer for peer, position in self._neighbourhood.view.near.items() if position.path == above), "")
 
     def _route(self, topic: str) -> Route:
         """The route of `topic`, for reading only."""
@@ -233,13 +233,13 @@ class RoutedLoCaMu(LoCaMu):
         """Whether the node at `path` gets the stream `row` unsubscribed: by flooding, or on the path to the root."""
         origin, topic = row
         if not is_routed(topic):
-            return hops_to_scope(path, topic) <= self._around.reach
+            return hops_to_scope(path, topic) <= self._neighbourhood.reach
         return is_within(self._path_of(origin), path)
 
     def _path_of(self, origin: str) -> str:
         """Return the tree path of a stream's origin."""
         written, has_path, _ = origin.partition(PATH_END)
-        return written if has_path else self._around.name_of(origin)
+        return written if has_path else self._neighbourhood.name_of(origin)
 
     def _is_mine(self, row: Row) -> bool:
         return self._route(row[1]).phase == "carrier" or self._is_on_the_way(self._path, row)
@@ -252,10 +252,10 @@ class RoutedLoCaMu(LoCaMu):
 
     def _is_orphan(self, path: str, above: ProcessId) -> bool:
         """Whether `above`, the announced parent of the node at `path`, is gone, perhaps with unreported admissions."""
-        near = self._around.view.near
+        near = self._neighbourhood.view.near
         if above in near or above in {"", self._port.name}:
             return False
-        return distance(self._path, parent(path)) <= self._around.reach
+        return distance(self._path, parent(path)) <= self._neighbourhood.reach
 
     def _is_unanswered(self, peer: ProcessId, route: Route) -> bool:
         return peer in route.unopened
@@ -267,7 +267,7 @@ class RoutedLoCaMu(LoCaMu):
         if not is_routed(topic):
             return False
         route = self._route(topic)
-        path = self._around.view.near[peer].path
+        path = self._neighbourhood.view.near[peer].path
         return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer, path)
 
     def _unsure_of(self, topic: str) -> set[ProcessId]:
@@ -276,7 +276,7 @@ class RoutedLoCaMu(LoCaMu):
             return set()
         cache = self._recipients
         if cache.unannounced is None:
-            near = self._around.view.near
+            near = self._neighbourhood.view.near
             routes = self.routes
             present = {*near, "", self._port.name}
             doubtful = [peer for peer in near if routes.parents.get(peer) not in present or peer in routes.overdue]
@@ -294,7 +294,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer in self._route(topic).carriers or self._is_unsure(peer, topic)
 
     def _carries(self, peer: ProcessId, row: Row) -> bool:
-        return self._may_carry(peer, row[1]) or self._is_on_the_way(self._around.view.near[peer].path, row)
+        return self._may_carry(peer, row[1]) or self._is_on_the_way(self._neighbourhood.view.near[peer].path, row)
 
     def _has(self, peer: ProcessId, row: Row) -> int:
         return 0 if self._is_unsure(peer, row[1]) else super()._has(peer, row)
@@ -311,8 +311,8 @@ class RoutedLoCaMu(LoCaMu):
 
     @property
     def _is_root_vacant(self) -> bool:
-        view = self._around.view
-        is_root_near = view.is_lean and 0 < view.path.count(".") <= self._around.reach
+        view = self._neighbourhood.view
+        is_root_near = view.is_lean and 0 < view.path.count(".") <= self._neighbourhood.reach
         return is_root_near and not self._at_and_above(view.path.partition(".")[0])
 
     def _nobody_keeps(self, row: Row, survey: Survey) -> bool:
@@ -334,7 +334,7 @@ class RoutedLoCaMu(LoCaMu):
     # ------------------------------------------------------------------ frames
 
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        view = self._around.view
+        view = self._neighbourhood.view
         if isinstance(message, LoCaMu.wire_types):
             super().receive(sender, message)
         elif sender == view.contact and isinstance(message, Admit):
@@ -342,14 +342,14 @@ class RoutedLoCaMu(LoCaMu):
             self.routes.topics[message.topic] = Route("carrier", term=message.term)
             self.routes.admitted = message.term
             self._review.below = None
-        elif self._around.hears(sender):
+        elif self._neighbourhood.hears(sender):
             self._recipients.clear()
             self._control(sender, message)
             # Clear the cache again, since the handler may have accepted messages before it changed a route.
             self._recipients.clear()
             self._wake()
         if view.phase == "leaving" or view.applicants:
-            self._around.changed()
+            self._neighbourhood.changed()
 
     def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
         if self._ignores(sender, copy) and link.told is not None:
@@ -363,7 +363,7 @@ class RoutedLoCaMu(LoCaMu):
         return self._is_fenced(sender, route) or not (route.phase == "carrier" or self._is_mine(copy.row))
 
     def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
-        view = self._around.view
+        view = self._neighbourhood.view
         # A leave or a join may become possible after any one message, see `receive`.
         if view.phase == "leaving" or view.applicants or self._ignores(sender, copies[0]):
             return False
@@ -397,7 +397,7 @@ class RoutedLoCaMu(LoCaMu):
             case Want(_, term):
                 routes.term = max(term, routes.term)
                 may_lend = route.phase == "carrier" and not self._parent
-                if sender in self._around.children or may_lend:
+                if sender in self._neighbourhood.children or may_lend:
                     route.waiting.append(sender)
             case Admit(topic, term, rows):
                 route.phase = "carrier"
@@ -428,7 +428,7 @@ class RoutedLoCaMu(LoCaMu):
         for topic, route in [*self.routes.topics.items()]:
             _supersede(route, sender, term)
             self._settle(topic)
-        self._serve_anew(sender)
+        self._serve_from_start(sender)
 
     def _greeted(self, sender: ProcessId, topic: str, term: int, route: Route) -> None:
         if sender in self.routes.greeted:
@@ -437,7 +437,7 @@ class RoutedLoCaMu(LoCaMu):
         _supersede(route, sender, term)
         self._report_topic(sender, topic)
         self._port.send((sender,), Open(topic))
-        self._serve_topic_anew(sender, topic)
+        self._serve_topic_from_start(sender, topic)
 
     def _opened(self, sender: ProcessId, topic: str, route: Route) -> None:
         if sender not in route.unopened:
@@ -445,17 +445,17 @@ class RoutedLoCaMu(LoCaMu):
         route.unopened[sender] -= 1
         if not route.unopened[sender]:
             del route.unopened[sender]
-            self._serve_topic_anew(sender, topic)
+            self._serve_topic_from_start(sender, topic)
 
-    def _serve_anew(self, peer: ProcessId) -> None:
+    def _serve_from_start(self, peer: ProcessId) -> None:
         self.log.links[peer].served = 0
         if peer in self._direct:
             self.serve(peer)
 
-    def _serve_topic_anew(self, peer: ProcessId, topic: str) -> None:
+    def _serve_topic_from_start(self, peer: ProcessId, topic: str) -> None:
         """Send `peer` the messages of `topic` that were not sent to it, or that it ignored while joining the topic."""
-        if not self._around.view.stage:
-            self._serve_anew(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
+        if not self._neighbourhood.view.stage:
+            self._serve_from_start(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
             return
         log = self.log
         link = log.links[peer]
@@ -470,7 +470,7 @@ class RoutedLoCaMu(LoCaMu):
         return sorted(position for row in self._index.of(topic) for position in self.log.positions.get(row, ()))
 
     def _report_topic(self, peer: ProcessId, topic: str) -> None:
-        if self._around.view.stage:
+        if self._neighbourhood.view.stage:
             self._report_rows(peer, self._index.of(topic), carries_all=self._may_carry(peer, topic))
         else:
             self.report(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
@@ -483,7 +483,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def _tell_routes(self, peer: ProcessId) -> None:
         """Tell a new near node which topics this node and its children receive, and which this node has requested."""
-        around = self._around
+        around = self._neighbourhood
         is_parent = peer == self._parent
         children = [child for child, _ in around.close_to(around.view.near[peer].path, around.children)]
         for topic, route in self.routes.topics.items():
@@ -528,7 +528,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def _is_wanted(self, route: Route) -> bool:
         """Whether the application, a node below, or a root that is about to join here has an interest in the topic."""
-        around = self._around
+        around = self._neighbourhood
         if route.subscribed or route.waiting:
             return True
         if route.carriers and any(not parent(around.path_of(each)) for each in around.view.applicants):
@@ -537,7 +537,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def _admit(self, child: ProcessId, topic: str, route: Route) -> None:
         log = self.log
-        path = self._around.view.near[child].path
+        path = self._neighbourhood.view.near[child].path
         self.routes.term += 1
         route.named[child] = self.routes.term
         is_needed = self._need_of(child)
@@ -548,7 +548,7 @@ class RoutedLoCaMu(LoCaMu):
         self._name(child, topic)
 
     def _name(self, child: ProcessId, topic: str) -> None:
-        others = self._around.close_to(self._around.view.near[child].path, self._in_exchange())
+        others = self._neighbourhood.close_to(self._neighbourhood.view.near[child].path, self._in_exchange())
         self._port.send([peer for peer, _ in others], Named(topic, self.routes.term, child))
 
     def _hand(self, peer: ProcessId, copies: Iterable[Copy]) -> None:
@@ -569,7 +569,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
         self._recipients.clear()
-        if self.routes.has_fences and self._around.reach == 1:
+        if self.routes.has_fences and self._neighbourhood.reach == 1:
             self._end_fences()
         for peer in peers:
             route.unopened[peer] = route.unopened.get(peer, 0) + 1
@@ -582,7 +582,7 @@ class RoutedLoCaMu(LoCaMu):
         for peer in links:
             # An unreachable node that is too far for this node's children has messages from this subtree only through
             # the ancestor that confirms for it, or from a predecessor of this node.
-            is_far = distance(self._path, self._around.view.near[peer].path) == self._around.reach
+            is_far = distance(self._path, self._neighbourhood.view.near[peer].path) == self._neighbourhood.reach
             voucher = self._voucher(peer) if is_far else ""
             if self._is_unsure(peer, topic) and (not voucher or self._reports_predecessor(voucher, topic)):
                 return False
@@ -635,9 +635,9 @@ class RoutedLoCaMu(LoCaMu):
     def timer(self, timer: Timer) -> None:
         super().timer(timer)
         self._index.prune(self.log)
-        if timer == "collect" or self._around.view.contact:
+        if timer == "collect" or self._neighbourhood.view.contact:
             return
-        below = set(self._around.descendants)
+        below = set(self._neighbourhood.descendants)
         if below != self._review.below:
             self._unname_the_vouched()
             unwanted = self._unwanted(below)
@@ -679,7 +679,7 @@ class RoutedLoCaMu(LoCaMu):
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:
         routes = self.routes
-        near = self._around.view.near
+        near = self._neighbourhood.view.near
         was_unsure = self._may_have_carried_all(peer, path)
         routes.greeted.pop(peer, None)
         routes.parents.pop(peer, None)
@@ -739,7 +739,7 @@ class RoutedLoCaMu(LoCaMu):
         return [peer for peer in self._children_of(path) if routes.parents.get(peer) != "" or peer in lenders]
 
     def _children_of(self, path: str) -> list[ProcessId]:
-        return [peer for peer, position in self._around.view.near.items() if parent(position.path) == path]
+        return [peer for peer, position in self._neighbourhood.view.near.items() if parent(position.path) == path]
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Send a new node its initial topics and kept messages, and return its stream counters.
@@ -749,7 +749,7 @@ class RoutedLoCaMu(LoCaMu):
         self._recipients.clear()
         self._review.below = None
         routes = self.routes
-        near = self._around.view.near
+        near = self._neighbourhood.view.near
         path = near[child].path
         is_inner = not parent(path) or any(position.path.startswith(f"{path}.") for position in near.values())
         topics = {

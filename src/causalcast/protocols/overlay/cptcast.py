@@ -437,7 +437,7 @@ class CPTCast(PRC):
 
     def _announced(self, sender: ProcessId, name: MessageId) -> None:
         """Acknowledge an announced message that has arrived. Request a missing one, at once or after a timeout."""
-        if name in self._expected or self._ledger.is_late(*name):
+        if name in self._expected or self._ledger.is_already_counted(*name):
             self._came(sender, name)
             queue = self._waiting.get(sender)
             crossing = queue and next(iter(queue)) == name

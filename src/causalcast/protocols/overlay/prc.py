@@ -154,7 +154,7 @@ class PRC(SafeLinks):
                 if not links:
                     del self._expected[name]
             self._again(sender, name)
-        elif not self._ledger.is_late(message.origin, message.counter):
+        elif not self._ledger.is_already_counted(message.origin, message.counter):
             self._expect(name, sender)
             self._deliver(message, sender)
 

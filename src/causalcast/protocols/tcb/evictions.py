@@ -166,7 +166,7 @@ class Evictions:
         name = message.member
         if name == members.name:
             if members.accepts(message.origin):
-                self._membership.put_out()
+                self._membership.end_as_evicted()
             return
         if self._has_taken_join_of(message.origin):
             self._record_carried(message.carried)
@@ -298,10 +298,10 @@ class Evictions:
 
     def install(self, state: Transfer) -> None:
         """Install the open evictions from the state that this joiner has received from its contact."""
-        self._take_up(state.evictions, state.carried)
+        self._load(state.evictions, state.carried)
         self._members.final_counts = dict(state.final_counts)
 
-    def _take_up(self, evictions: Iterable[TransferredEviction], carried: Iterable[RawDot]) -> None:
+    def _load(self, evictions: Iterable[TransferredEviction], carried: Iterable[RawDot]) -> None:
         self._members.evicting = {
             each.member: OpenEviction(set(each.reporters), set(each.excused)) for each in evictions
         }
@@ -314,7 +314,7 @@ class Evictions:
 
     def restore(self, state: EvictionsState) -> None:
         """Restore the state of the evictions from a snapshot."""
-        self._take_up(state.evictions, state.carried)
+        self._load(state.evictions, state.carried)
         self.began_while_leaving = state.began_while_leaving
         self._members.final_counts = state.final_counts
         self._unreported = list(state.unreported)

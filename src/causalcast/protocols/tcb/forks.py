@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from causalcast.model import Gap
-from causalcast.protocols.tcb.wire.digests import Fate, parting, run_at
+from causalcast.protocols.tcb.wire.digests import Fate, first_divergence, run_at
 from causalcast.protocols.tcb.wire.messages import CONTROL, Runs, member_of
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ class ForkVerdict(Enum):
     """What a member must do after it has compared its history with another member's to detect a fork."""
 
     AGREE = "agree"
-    GIVE_WAY = "give way"
+    YIELD = "give way"
     PREVAIL = "prevail"
     CONFLICT = "conflict"
     """Both members continue separately, each with its own history, until an operator resolves the fork."""
@@ -175,13 +175,13 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
     behind = False
     differs = False
     covers = True
-    is_stranger = column_summary(members, ledger, other.name) is None
+    is_unknown = column_summary(members, ledger, other.name) is None
     for name, theirs in other.columns.items():
         mine = column_summary(members, ledger, name)
         is_message = not name.endswith(CONTROL)
         if mine is None:
             covers &= not (is_message and theirs.count)
-            if is_stranger and theirs.stable and member_of(name) == other.name:
+            if is_unknown and theirs.stable and member_of(name) == other.name:
                 # The other member is not a joiner whose join is in flight, since a joiner's dots could not be stable
                 # without this process.
                 lacks.append(name)
@@ -201,7 +201,7 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
         last_differs = last is Fate.LOST and theirs.count <= mine.count
         stable_differs = stable is Fate.LOST and theirs.stable <= mine.count
         differs |= last_differs or stable_differs
-        if parted := parting(mine.runs, theirs.runs, min(mine.count, theirs.count)):
+        if parted := first_divergence(mine.runs, theirs.runs, min(mine.count, theirs.count)):
             differs = True
             newer |= run_at(mine.runs, parted) > run_at(theirs.runs, parted)
     newer |= any(fate(members, ledger, *dot, 0) is Fate.KEPT for dot in other.refused)
@@ -221,7 +221,7 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
     outcomes = zip(_failed_tests(mine), _failed_tests(theirs), strict=True)
     for test, (i_fail, other_fails) in enumerate(outcomes, 1):
         if i_fail != other_fails:
-            return ForkVerdict.GIVE_WAY if i_fail else ForkVerdict.PREVAIL
+            return ForkVerdict.YIELD if i_fail else ForkVerdict.PREVAIL
         if i_fail and test == 1:
             return ForkVerdict.CONFLICT
         if i_fail:
@@ -232,7 +232,7 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
     if not (mine.covers or theirs.covers):
         return ForkVerdict.CONFLICT
     # The member that lacks messages resyncs. If neither lacks any, the member with the higher name resyncs.
-    return ForkVerdict.GIVE_WAY if (mine.covers, other) < (theirs.covers, me) else ForkVerdict.PREVAIL
+    return ForkVerdict.YIELD if (mine.covers, other) < (theirs.covers, me) else ForkVerdict.PREVAIL
 
 
 def given_up(members: MemberTable, ledger: DotLedger, donor: tuple[HistorySummary, Findings] | None) -> tuple[Gap, ...]:
@@ -245,7 +245,7 @@ def given_up(members: MemberTable, ledger: DotLedger, donor: tuple[HistorySummar
         donor_has_all = other is not None and name not in lacks
         if name.endswith(CONTROL) or mine is None or not mine.stable or donor_has_all:
             continue
-        first = 1 if other is None else parting(mine.runs, other.runs, min(mine.stable, other.count))
+        first = 1 if other is None else first_divergence(mine.runs, other.runs, min(mine.stable, other.count))
         if not first and other is not None:
             first = other.count + 1 if other.count < mine.stable else 1
         gaps.append(Gap(name, first, mine.stable))

@@ -37,7 +37,7 @@ from typing import TYPE_CHECKING, Final, cast
 from causalcast.model import ProtocolViolationError, StateTransferError
 from causalcast.protocols.tcb.delivery.repair import batch_of
 from causalcast.protocols.tcb.snapshots.transfer import ahead_of_application, check_transfer, install_ledger
-from causalcast.protocols.tcb.state.members import INSTALLED, PRESENT, Other
+from causalcast.protocols.tcb.state.members import INSTALLED, PRESENT, PeerRecord
 from causalcast.protocols.tcb.state.membership_snapshot import JoinsState
 from causalcast.protocols.tcb.wire.messages import (
     Carried,
@@ -205,10 +205,10 @@ class Joins:
         self.contact = contact
         self._own_join = state.join
         members.others = {
-            each.name: Other(each.status, each.by, left_taken=each.left_taken, forgetting=each.forgetting)
+            each.name: PeerRecord(each.status, each.by, left_taken=each.left_taken, forgetting=each.forgetting)
             for each in state.members
         }
-        members.others[contact] = Other(open=True)
+        members.others[contact] = PeerRecord(open=True)
         members.gone = {each.name for each in state.members if each.status != PRESENT}
         members.state = INSTALLED
         members.is_steady = False
@@ -226,7 +226,7 @@ class Joins:
         """Whether more than half of the other members have this process's join."""
         return not self.awaited or 2 * len(self.awaited) < len(self._members.present())
 
-    def go_ahead(self) -> None:
+    def join_without_majority(self) -> None:
         """Complete the join without a majority. If all members that know of it crash, this process is evicted later."""
         if self._members.state == INSTALLED:
             self._membership.enter()

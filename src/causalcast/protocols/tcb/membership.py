@@ -45,7 +45,7 @@ from causalcast.protocols.tcb.state.members import (
     OUT,
     PRESENT,
     MemberTable,
-    Other,
+    PeerRecord,
 )
 from causalcast.protocols.tcb.state.membership_snapshot import MembershipState
 from causalcast.protocols.tcb.votes import Votes
@@ -264,15 +264,15 @@ class DotMembership(Membership):
             if by == self.joins.contact:
                 self._end(MembershipChanged(evicted=(self.name,)))
         elif self.members.state != OUT and self.members.accepts(by):
-            self.put_out()
+            self.end_as_evicted()
 
-    def put_out(self) -> None:
+    def end_as_evicted(self) -> None:
         """End this process's membership because it is being evicted. If it was already leaving, report a leave."""
         own = (self.name,)
         self._end(MembershipChanged(left=own) if self.members.is_leaving else MembershipChanged(evicted=own))
 
     def revive(self) -> None:
-        """Continue as the only member after an eviction (`put_out`), because no other member has the group's state."""
+        """Continue as the only member after `end_as_evicted`, because no other member has the group's state."""
         self.members.state = MEMBER
         for name in self.members.present():
             self.evictions.begin(name)
@@ -356,7 +356,7 @@ class DotMembership(Membership):
         # Accept repair messages from unknown members: after a partition, a newer member may be the only source left.
         members = self.members
         is_repair = isinstance(message, Parked | Supply | Lacking)
-        if not (members.listens_to(sender) or (is_repair and members.is_stranger(sender))):
+        if not (members.listens_to(sender) or (is_repair and members.may_be_unknown_joiner(sender))):
             return
         match message:
             case Lacking():
@@ -419,7 +419,7 @@ class DotMembership(Membership):
         # A joiner begins with all that its contact has delivered. Only the contact knows how much that is.
         has = self.ledger.vectors.packed(self.ledger.delivered) if join.origin == self.name else node.past
         self.ledger.add_member(name, has, join.epoch)
-        members.others[name] = Other(by=join.origin)
+        members.others[name] = PeerRecord(by=join.origin)
         self.evictions.joined(name, join.origin)
         self.outbox.announce(MembershipChanged(joined=(name,)))
         self.recount()
@@ -449,7 +449,7 @@ class DotMembership(Membership):
         if members.state == INSTALLED and self.joins.is_welcome:
             self.enter()
         if members.state == LEAVING:
-            if all(map(self._has_let_go, members.present())):
+            if all(map(self._has_confirmed_leave, members.present())):
                 self._end(MembershipChanged(left=(self.name,)))
             return
         self._forget()
@@ -474,7 +474,7 @@ class DotMembership(Membership):
         if members.gone or members.evicting or not self.joins.is_welcome:
             self.joins.introduce()
 
-    def _has_let_go(self, name: ProcessId) -> bool:
+    def _has_confirmed_leave(self, name: ProcessId) -> bool:
         """Whether this process, which leaves, need not wait for the member `name` any longer.
 
         A leaving member delivers all dots that precede a `Farewell`, so it welcomes every joiner that will await it.

@@ -151,7 +151,7 @@ class SRPT(Dissemination):
         own = bool(members >> slot & 1)
         if slot < self.nodes:
             view = self._nodes_of(members)
-            topic = TreeTopic(view, members, subscribed=own, served=self._flock(slot) & members)
+            topic = TreeTopic(view, members, subscribed=own, served=self._served_by(slot) & members)
         else:
             topic = TreeTopic(0, 0, subscribed=own, served=0)
         self._topics[name] = topic
@@ -197,7 +197,7 @@ class SRPT(Dissemination):
                 everyone(self.nodes) if everybody else 0,
                 everyone(len(self._membership.roster)) if everybody else 0,
                 subscribed=everybody,
-                served=self._flock(self._membership.slot) if everybody else 0,
+                served=self._served_by(self._membership.slot) if everybody else 0,
             )
             self._topics[name] = topic
         return topic
@@ -215,7 +215,7 @@ class SRPT(Dissemination):
         """Return the slot of the tree node that acts as the broker of the process `slot`."""
         return slot if slot < self.nodes else (slot - self.nodes) % self.nodes
 
-    def _flock(self, node: int) -> int:
+    def _served_by(self, node: int) -> int:
         """Return the bit set of the processes that the tree node `node` serves, itself included."""
         if node >= self.nodes:
             return 0
@@ -318,7 +318,7 @@ class SRPT(Dissemination):
     def _changed(self, topic: TreeTopic, origin: int, *, subscribed: bool) -> None:
         node = self._broker(origin)
         topic.members = topic.members | 1 << origin if subscribed else topic.members & ~(1 << origin)
-        interested = subscribed or topic.members & self._flock(node)
+        interested = subscribed or topic.members & self._served_by(node)
         topic.view = topic.view | 1 << node if interested else topic.view & ~(1 << node)
 
     def _serve(self, routed: Routed, topic: TreeTopic) -> None:

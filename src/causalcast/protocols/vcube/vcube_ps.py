@@ -561,13 +561,13 @@ class VCubePS(Dissemination):
             self._asked[slot] = max(notice.number, self._asked.get(slot, 0))
         if topic is not None:
             if notice.kind == SUB:
-                self._word(topic, slot, notice.number, found)
+                self._answer_subscription(topic, slot, notice.number, found)
                 missing = topic.unaware.get(self._membership.slot, 0)
             else:
                 self._answer(topic, slot, notice, found, waiting)
         self.waves.spread(key, notice, peer, height, found, waiting, missing)
 
-    def _word(self, topic: PubSubTopic, slot: int, number: int, found: dict[int, int]) -> None:
+    def _answer_subscription(self, topic: PubSubTopic, slot: int, number: int, found: dict[int, int]) -> None:
         """Record that the member `slot` subscribes, and add this process's own subscription state to `found`."""
         if topic.viewing:
             topic.changed(slot, number, True)

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
 
 
-async def loss_beyond(host: BaseHost, seconds: float, *, only_own: bool) -> LastHolderError | None:
+async def undeliverable_error(host: BaseHost, seconds: float, *, only_own: bool) -> LastHolderError | None:
     """Return an error if the last messages can never reach some former members, unless these have terminated.
 
     A member has terminated if its port refuses connections within `seconds`.
 
     Call this after the host has closed. Otherwise two members that leave together would wait for each other.
     """
-    addresses = host.departure.unreachable_for_good(only_own=only_own)
+    addresses = host.departure.permanently_unreachable(only_own=only_own)
     if not addresses:
         return None
     probes = PortProbes(host.mesh, host.mesh.names)

@@ -27,11 +27,11 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     if not settings.peers or not (stack.dynamic and (stack.session_links or isinstance(stack, TreeStack))):
         return settings
     names = [*settings.peers]
-    if isinstance(stack, TreeStack) and settings.policy.starts_without_absentees:
+    if isinstance(stack, TreeStack) and settings.policy.skips_unreachable:
         names.sort()
         if names[0] < settings.name:
             # Wait for the root only at the first start, where programs rely on that. A bus that rejoins does not wait.
-            wait_s = GRACE_S if settings.way_back is None else 0.0
+            wait_s = GRACE_S if settings.rejoin_hints is None else 0.0
             settings = replace(settings, first_peer=settings.peers[names[0]], parent=names[0], root_wait_s=wait_s)
         else:
             settings = replace(settings, first_peer=settings.listed_at or settings.own_address)

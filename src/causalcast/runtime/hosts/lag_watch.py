@@ -76,18 +76,18 @@ class LagWatch:
         self._slow_since: dict[ProcessId, float] = {}
         self._warned: dict[ProcessId, float] = {}
         """The peers that a warning has named, each with the last time at which it was slow."""
-        self._looking: asyncio.TimerHandle | None = None
+        self._polling: asyncio.TimerHandle | None = None
 
     def start(self, counts: Mapping[type, int], timers: SharedTimers) -> None:
         """Start sampling. `counts` is the group's live count of events by type."""
         self._counts = counts
-        self._looking = timers.call_within(LAG_IDLE_S, partial(self._look, timers))
+        self._polling = timers.call_within(LAG_IDLE_S, partial(self._poll, timers))
 
     def stop(self) -> None:
         """Stop sampling."""
         self._counts = None
-        if self._looking is not None:
-            self._looking.cancel()
+        if self._polling is not None:
+            self._polling.cancel()
 
     def ages(self) -> dict[ProcessId, float | None]:
         """Return the age in seconds of each peer's oldest unacknowledged message, or `None` if that is unknown.
@@ -146,10 +146,10 @@ class LagWatch:
         self._late = late | {peer: self._late[peer] for peer in unlinked}
         return ages | unlinked
 
-    def _look(self, timers: SharedTimers) -> None:
+    def _poll(self, timers: SharedTimers) -> None:
         now = self._clock()
         ages = self._sample(now)
-        self._looking = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._look, timers))
+        self._polling = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._poll, timers))
         late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
         # The sign that this member is behind on a peer's data vanishes with each answered probe, so remember it for a
         # while.

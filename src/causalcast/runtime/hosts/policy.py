@@ -18,7 +18,7 @@ from causalcast.runtime.limits import BUS_BACKLOG_BYTES, BUS_START_S, BUS_WELCOM
 class Policy:
     """The rules of one member. Only `group_policy` and `bus_policy` make one, so other combinations are untested."""
 
-    starts_without_absentees: bool
+    skips_unreachable: bool
     """Whether the member bootstraps or joins although some addresses of its `join` list do not answer."""
     retries_join: bool
     """Whether a join that the contact does not complete in time is tried again, instead of raising `JoinError`."""
@@ -47,7 +47,7 @@ class Policy:
 def group_policy() -> Policy:
     """Return the policy of a member that `causalcast.open` makes."""
     return Policy(
-        starts_without_absentees=False,
+        skips_unreachable=False,
         retries_join=False,
         evicts_without_quorum=False,
         resolves_split_brain=False,
@@ -66,7 +66,7 @@ def group_policy() -> Policy:
 def bus_policy() -> Policy:
     """Return the policy of the member of a `Bus`."""
     return Policy(
-        starts_without_absentees=True,
+        skips_unreachable=True,
         retries_join=True,
         evicts_without_quorum=True,
         resolves_split_brain=True,

@@ -3,7 +3,7 @@
 They are not arguments of `causalcast.open`.
 
 The store passes them to `opening.open_member` as `store`, and the parts of TCB's host read them from `Settings.store`.
-All of them need a member with `apply`, except `preparing` and `founding`.
+All of them need a member with `apply`, except `preparing` and `bootstraps`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class StoreOptions:
 
     preparing: Callable[[], bool] | None = None
     """While this returns true, joiners must wait, so that this member can fill its state before they copy it."""
-    founding: bool = False
+    bootstraps: bool = False
     """Whether to bootstrap a group without waiting for the other addresses of `join`, unless the journal has a group.
 
     Entering raises `JoinError` if a member is running at one of these addresses already.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 _REQUEST_TIMERS: Final = frozenset({cptcast.MISSING_TIMER, plumtree.MISSING_TIMER})
 """The timers after which a protocol asks another neighbour for a message that it lacks."""
-_BACKLOG_LOOKS: Final = 4
+_BACKLOG_POLLS: Final = 4
 """A link that was in the middle of a frame at this many polls in a row has a lasting backlog."""
 
 
@@ -54,7 +54,7 @@ class Timers:
         self,
         timer: Timer,
         backlogged: set[ProcessId] | None = None,
-        looks: int = 0,
+        polls: int = 0,
         was_busy: Collection[ProcessId] = (),
     ) -> None:
         """Fire a timer that asks for a missing message, once that message cannot be queued on a slow link.
@@ -65,11 +65,11 @@ class Timers:
         """
         host = self._host
         busy = host.mesh.amid_frames()
-        excused = was_busy if looks >= _BACKLOG_LOOKS else ()
+        excused = was_busy if polls >= _BACKLOG_POLLS else ()
         backlogged = busy if backlogged is None else backlogged & busy.union(excused)
-        if backlogged and looks * PROBE_QUIET_S < REQUEST_DELAY_MOST_S:
+        if backlogged and polls * PROBE_QUIET_S < REQUEST_DELAY_MOST_S:
             again = self._fire_unless_backlogged
-            self.pending[timer] = host.loop.call_later(PROBE_QUIET_S, again, timer, backlogged, looks + 1, busy)
+            self.pending[timer] = host.loop.call_later(PROBE_QUIET_S, again, timer, backlogged, polls + 1, busy)
         else:
             host.fire(timer)
 

@@ -38,7 +38,7 @@ def rewrite(file: int) -> None:
         write_at(file, pread(file, REWRITE_BYTES, offset), offset)
 
 
-def publish(draft: Path, path: Path) -> None:
+def move_into_place(draft: Path, path: Path) -> None:
     """Move the finished file `draft` into place as `path`, unless another process was first. Raises `OSError`."""
     try:
         os.link(draft, path)

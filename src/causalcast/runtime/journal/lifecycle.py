@@ -63,7 +63,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
     rejoin_state: RejoinState = RejoinState()
     """The still unresolved part of what the previous incarnation kept for rejoining."""
     donor: str = ""
-    """The member to resync from. It and the next two fields come from the `Ousted` input that ended the incarnation."""
+    """The member to resync from. This field and the next two come from the `RemovalNoticed` of the incarnation."""
     donor_address: tuple[str, int] | None = None
     forced: bool = False
     given_up: tuple[Gap, ...] = ()
@@ -94,7 +94,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
         self.rejoin_state = rejoin_state
         self.given_up = rejoin_state.given_up or self.given_up
 
-    def give_way(self, donor: str, address: tuple[str, int] | None, *, outdated: bool, forced: bool) -> None:
+    def note_resync(self, donor: str, address: tuple[str, int] | None, *, outdated: bool, forced: bool) -> None:
         """Note why this incarnation is about to end, and from which member the next incarnation must resync."""
         self.donor = donor
         self.donor_address = address
@@ -105,11 +105,11 @@ class Lifecycle(msgspec.Struct, array_like=True):
         """Mark the incarnation as ended. `how` is `WAS_EVICTED` or `HAS_LEFT`."""
         self.ended_as = how
 
-    def close_for_good(self) -> None:
+    def mark_as_left(self) -> None:
         """Mark the incarnation as having left its group, unless it has ended already."""
         self.ended_as = self.ended_as or HAS_LEFT
 
     def revive(self) -> None:
         """Undo the eviction of a member that resumes as a group of one. No other transition goes backwards."""
         self.ended_as = ""
-        self.give_way("", None, outdated=False, forced=False)
+        self.note_resync("", None, outdated=False, forced=False)

@@ -22,7 +22,7 @@ IN_USE: Final = "a running process has it open"
 _READ_BYTES: Final = 512
 
 
-class Name(NamedTuple):
+class FileIdentity(NamedTuple):
     """A path, with the device and inode that it referred to when the file was opened."""
 
     path: str
@@ -30,7 +30,7 @@ class Name(NamedTuple):
     inode: int
 
     @classmethod
-    def of(cls, path: str | Path, descriptor: int | None = None) -> Name:
+    def of(cls, path: str | Path, descriptor: int | None = None) -> FileIdentity:
         """Return the path, device and inode of an open file, or of the file now at `path`. Raises `OSError`."""
         status = os.stat(path if descriptor is None else descriptor)
         return cls(os.path.abspath(path), status.st_dev, status.st_ino)
@@ -58,7 +58,7 @@ class JournalLock:
             descriptor = try_lock(path)
             if descriptor is None:
                 raise BlockingIOError(errno.EAGAIN, IN_USE)
-            self.name = Name.of(path, descriptor)
+            self.name = FileIdentity.of(path, descriptor)
             if not self.name.is_lost():
                 break
             close_lock(descriptor)  # the previous holder deleted the lock file after this process opened it

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.runtime.journal.inputs import Applied, Assumed, Changed, Founded, Taken
+from causalcast.runtime.journal.inputs import Applied, Assumed, Bootstrapped, Changed, Taken
 from causalcast.runtime.journal.journal import Journal, JournalError, owner_of
 from causalcast.runtime.journal.lock import lock_of
 from causalcast.runtime.journal.snapshot import decode_state
@@ -37,7 +37,7 @@ def read_rows(path: Path, on_identity: Callable[[str], object] = str) -> Iterato
             with contextlib.closing(Journal(copy, owner, "interval")) as journal:
                 moving = decode_state(journal.state).moving if journal.state else None
                 entered_before = moving is not None and moving.lifecycle.entered
-                entered_since = any(isinstance(entry, Founded | Taken | Applied) for entry in journal.log)
+                entered_since = any(isinstance(entry, Bootstrapped | Taken | Applied) for entry in journal.log)
                 if not (entered_before or entered_since):
                     raise JournalError(f"the member of {path} had not finished joining, so its state is not whole")
                 assumed = [entry.identity for entry in journal.log if isinstance(entry, Assumed)]

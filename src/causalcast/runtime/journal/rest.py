@@ -10,7 +10,7 @@ from __future__ import annotations
 from causalcast.runtime.limits import BUSY_BYTES, IDLE_LOG_BYTES, REST_S
 
 
-class Rest:
+class IdleDetector:
     """Detects the idle time after a burst of writes or a peer's outage, when a journal can release its free pages."""
 
     def __init__(self) -> None:

@@ -112,7 +112,7 @@ class MappedVolume(_Extent):
     def take(self, time_ns: int) -> bool:
         """Append the one-word record that an event was consumed at `time_ns`, and return whether it fitted."""
         if self._torn:
-            self._mend()
+            self._wipe_tail()
         position = self._position
         if position >= self._last:
             return False
@@ -124,7 +124,7 @@ class MappedVolume(_Extent):
     def put(self, body: bytes) -> bool:
         """Append a record with `body`, which must not be empty, and return whether it fitted."""
         if self._torn:
-            self._mend()
+            self._wipe_tail()
         position = self._position
         length = len(body)
         start = (position + PRELUDE) * WORD
@@ -154,7 +154,7 @@ class MappedVolume(_Extent):
             return False
         return True
 
-    def _mend(self) -> None:
+    def _wipe_tail(self) -> None:
         """Zero everything after the last record. An interrupted record is kept if the running checksum includes it."""
         position = max(self._position, self._checked[0])
         self._position = position
@@ -176,7 +176,7 @@ class MappedVolume(_Extent):
     def end(self) -> None:
         """Close the log segment to further records, and erase any partial record after the last complete one."""
         if self._torn:
-            self._mend()
+            self._wipe_tail()
         self._words[self._position] = 0
         self.release_pages()
 

@@ -89,9 +89,9 @@ class KeepAlive:
 
     def _plan(self) -> None:
         if self._timer is None and self._unconfirmed:
-            self._timer = self._timers.call_within(KEEP_ALIVE_S, self._look)
+            self._timer = self._timers.call_within(KEEP_ALIVE_S, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._timer = None
         dead = {}
         for connection in list(self._unconfirmed):

@@ -52,7 +52,7 @@ class StatedNames:
         await asyncio.sleep(NEW_NAME_S)
         if not self._names.table.last_answer(host) and (hello := self._peer_at(host)):
             try:
-                await self._names.resolve_afresh(Address(host, hello.port))
+                await self._names.resolve_uncached(Address(host, hello.port))
             except OSError as error:
                 if hello := self._peer_at(host):
                     self._warn(hello, error)

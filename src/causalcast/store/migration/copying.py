@@ -147,14 +147,14 @@ class Target:
 
     def _run_with_room(self, unit: list[Arguments], database: int | None) -> list[Reply]:
         """Repeat a command or a transaction while a full backlog refuses it, and the slow sites make progress."""
-        give_up = time.monotonic() + NO_PROGRESS_S
+        retry_until = time.monotonic() + NO_PROGRESS_S
         lags: dict[str, int] = {}
         while sites := _slow_sites(replies := self.server.run(unit, database)):
             before = lags
             lags = self._lags(sites)
             if any(lag < before.get(name, 0) for name, lag in lags.items()):
-                give_up = time.monotonic() + NO_PROGRESS_S
-            elif time.monotonic() >= give_up:
+                retry_until = time.monotonic() + NO_PROGRESS_S
+            elif time.monotonic() >= retry_until:
                 raise StoreError(
                     f"the copy is incomplete, since the backlog of {self.server.title} has been full for "
                     f"{NO_PROGRESS_S:g} s, in which {', '.join(sites)} took nothing: {refusal(replies)}; copy again"

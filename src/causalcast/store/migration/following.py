@@ -30,7 +30,7 @@ import causalcast.store.commands  # noqa: F401 - fills the table
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.migration.key_set import KeySet
-from causalcast.store.migration.replication import PATIENCE_S, PIECE_BYTES, ReplicationFeed
+from causalcast.store.migration.replication import MASTER_RETRY_S, PIECE_BYTES, ReplicationFeed
 from causalcast.store.migration.servers import KEYS_AT_ONCE, LinkLostError, fields_of, milliseconds, printable, slot_of
 from causalcast.store.migration.sources import RdbFile, living
 from causalcast.store.migration.writes import refusal
@@ -520,7 +520,7 @@ def follow(source: Running, target: Target, report: Report, stop: threading.Even
     with contextlib.ExitStack() as exits:
         shards = []
         for master in source.servers:
-            master.patience = PATIENCE_S
+            master.retry_s = MASTER_RETRY_S
             shard = _Shard(master, source, target, report)
             shards.append(shard)
             exits.callback(shard.feed.close)
@@ -530,7 +530,7 @@ def follow(source: Running, target: Target, report: Report, stop: threading.Even
             _finish(shards, source, target, report)
         except LinkLostError as error:
             for shard in shards:  # the Redis may have died, and what has come from it is all that is left
-                shard.master.patience = 0
+                shard.master.retry_s = 0
                 with contextlib.suppress(StoreError):
                     while shard.feed.waiting:
                         shard.advance(0)

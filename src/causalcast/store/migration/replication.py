@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 PIECE_BYTES: Final = 2**16
 ACK_S: Final = 0.25
 """How often the applied offset is acknowledged to the master."""
-PATIENCE_S: Final = 60.0
+MASTER_RETRY_S: Final = 60.0
 """How long a master that cannot be reached is tried again."""
 VALKEY_VERSION: Final = b"9.1.0"
 """Valkey sends deadlines of fields only to a replica that names a version which has them."""
@@ -219,13 +219,13 @@ class ReplicationFeed:
 
     def _resume(self) -> None:
         """Connect again, and go on where the link broke. Raises `StoreError` if the master cannot."""
-        give_up = time.monotonic() + PATIENCE_S
+        retry_until = time.monotonic() + MASTER_RETRY_S
         while not self._closed:
             try:
                 self._server.connect()
                 answer, *renamed = self._attach(self.history, self._received + 1)
             except LinkLostError:
-                if time.monotonic() > give_up:
+                if time.monotonic() > retry_until:
                     raise
                 time.sleep(RETRY_S)
                 continue

@@ -105,7 +105,7 @@ class RedisServer:
         self.title = title_of(self._connection)
         self.database: int | None = redis.ConnectionPool.from_url(url).connection_kwargs.get("db")
         """The database that the URL names, if it names one."""
-        self.patience = 0.0
+        self.retry_s = 0.0
         """For so many seconds a request is repeated on a new connection. Set it only where all requests read."""
         self.slots: frozenset[int] | None = None
         """The slots of this server, if it is a node of a cluster."""
@@ -135,7 +135,7 @@ class RedisServer:
 
     def run(self, commands: Sequence[Arguments], database: int | None = None) -> list[Any]:
         """Return the replies, in which a refusal is a `ReplyError`."""
-        give_up = time.monotonic() + self.patience
+        retry_until = time.monotonic() + self.retry_s
         while True:
             try:
                 if database is not None and database != self._selected:
@@ -145,7 +145,7 @@ class RedisServer:
                     self._selected = database
                 return self._exchange(commands)
             except LinkLostError:
-                if time.monotonic() >= give_up:
+                if time.monotonic() >= retry_until:
                     raise
             time.sleep(RETRY_S)
             with contextlib.suppress(LinkLostError):

@@ -268,7 +268,7 @@ class Running:
                 undo.callback(server.close)
                 server.slots = slots
             for server in (first, *self.servers):
-                server.patience = RECONNECT_S
+                server.retry_s = RECONNECT_S
             self.close = undo.pop_all().close
         if self._layout is not None and (unserved := SLOTS - sum(map(len, self._layout.values()))):
             report.record(f"the cluster of {self.title}", f"has no master for {unserved:,} slots")

@@ -139,7 +139,7 @@ def test_a_joiner_waits_for_a_majority_unless_told_to_go_ahead() -> None:
     run.do(JoinStep("cat", "ann"))
     run.settle()
     assert state(run, "cat") == "installed"
-    member(run, "cat").joins.go_ahead()
+    member(run, "cat").joins.join_without_majority()
     run.broadcast("cat", b"in")
     run.settle()
     assert payloads(run, "ann") == [b"in"]

@@ -23,7 +23,7 @@ each_stack = pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
 
 @pytest.fixture(autouse=True)
 def _quick(limits):
-    limits(REVIEW_S=0.05, SEEK_S=0.1, FOUNDING_S=0, HEARTBEAT_S=0.05, LAG_S=0.2, GAP_NS=200_000_000)
+    limits(REVIEW_S=0.05, SEEK_S=0.1, BOOTSTRAP_WAIT_S=0, HEARTBEAT_S=0.05, LAG_S=0.2, GAP_NS=200_000_000)
 
 
 async def assert_one_group(apps, word=b"all"):
@@ -75,7 +75,7 @@ def test_members_outlive_both_contacts_and_take_them_in_again(stack, limits):
             for contact in contacts:
                 await kill(contact.group)
             await assert_one_group(apps)
-            limits(FOUNDING_S=20)
+            limits(BOOTSTRAP_WAIT_S=20)
             apps += await asyncio.gather(*map(start, "ab", [seeds] * 2, seeds))
             await assert_one_group(apps, b"after")
 

@@ -65,7 +65,7 @@ def test_one_that_is_evicted_and_alive_learns_it_and_is_out(tmp_path: Path) -> N
 
 
 def test_one_that_was_away_when_it_was_evicted_learns_it_when_it_comes_back(limits) -> None:
-    limits(LET_GO_S=0.1)
+    limits(DROP_LINK_S=0.1)
 
     async def main() -> None:
         async with crowd("ab") as members:

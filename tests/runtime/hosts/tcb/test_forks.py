@@ -343,7 +343,7 @@ async def evict_while_away(fleet, service):
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.parametrize("let_go", [0.01, 3600])
 def test_the_restored_disk_of_a_member_that_has_left_joins_afresh_and_evicts_nobody(tmp_path, limits, names, let_go):
-    limits(LET_GO_S=let_go)
+    limits(DROP_LINK_S=let_go)
 
     async def main():
         async with Fleet(tmp_path, names) as fleet:
@@ -366,7 +366,7 @@ def test_the_restored_disk_of_a_member_that_has_left_joins_afresh_and_evicts_nob
 
 
 def test_a_copy_of_an_evicted_member_that_has_said_goodbye_learns_of_the_eviction(tmp_path, limits):
-    limits(LET_GO_S=3600)
+    limits(DROP_LINK_S=3600)
 
     async def main():
         async with Fleet(tmp_path, "ab") as fleet:

@@ -69,7 +69,7 @@ def test_a_lone_founder_may_yield_only_while_it_has_stored_nothing(cluster, has_
         founder.send(b"1")
     elif write == "row":
         founder.state["row"] = b"1"
-    assert host_of(founder).forks.rivals.standing().may_give_way != has_something_to_lose
+    assert host_of(founder).forks.split_brain.standing().may_give_way != has_something_to_lose
 
 
 def test_a_leaver_ends_at_once_when_a_link_says_that_it_is_evicted(cluster):

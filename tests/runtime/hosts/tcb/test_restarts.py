@@ -77,7 +77,7 @@ def test_a_peer_that_was_found_elsewhere_is_journaled_only_once_it_is_met(tmp_pa
 @pytest.mark.parametrize("seed", examples(gate=[0], full=[0, 2]))
 def test_the_journal_says_where_a_member_is_whatever_happens_to_others(tmp_path: Path, seed: int, limits) -> None:
     limits(JOURNAL_INPUTS=60)  # so that there are snapshots
-    limits(LET_GO_S=0.2)
+    limits(DROP_LINK_S=0.2)
     draw = random.Random(seed)
 
     async def check(members: Crowd) -> None:

@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 import causalcast
-from causalcast.protocols.deployments import PATIENCE_S
+from causalcast.protocols.deployments import FOREIGN_GRACE_S
 from causalcast.runtime.limits import DISPUTE_S, GRACE_S, SILENCE_S
 from causalcast.testing import Cluster
 from tests.runtime.contract.scene import until
@@ -208,7 +208,7 @@ def test_a_lone_founder_that_has_stored_a_write_waits_for_an_operator_and_ends_n
         await found_alone(members, ["s1"], *KEPT[kept])
         await members.groups["s1"].broadcast(b"nobody else has this")
         members.network.divide({})
-        await asyncio.sleep(3 * PATIENCE_S)
+        await asyncio.sleep(3 * FOREIGN_GRACE_S)
         assert members.evicted == []
         assert all("another group of the same name" in each.status().conflict for each in members.groups.values())
 
@@ -220,7 +220,7 @@ def test_a_lone_founder_whose_state_has_rows_without_a_message_waits_for_an_oper
         await found_alone(members, ["s1"], APPLY, APPLY)
         members.groups["s1"].state["imported"] = b"row"
         members.network.divide({})
-        await asyncio.sleep(3 * PATIENCE_S)
+        await asyncio.sleep(3 * FOREIGN_GRACE_S)
         assert members.evicted == []
 
     play(story, tmp_path)
@@ -232,7 +232,7 @@ def test_groups_whose_lists_are_spelled_differently_settle_after_a_minute(worker
         members.network.names |= {f"{seed}.lan": [seed] for seed in SEEDS}
         await members.start(*SEEDS, *workers)
         await members.split_by_restarting_the_seeds(workers, join=[f"{seed}.lan" for seed in SEEDS])
-        await asyncio.sleep(PATIENCE_S - 5)
+        await asyncio.sleep(FOREIGN_GRACE_S - 5)
         assert members.evicted == []
         await until(members.is_one_group)
         assert sorted(members.evicted) == evicted
@@ -276,7 +276,7 @@ def test_a_stranger_at_a_seeds_address_neither_evicts_a_group_nor_joins_it(their
             await members.start(*their_list, join=their_list)
         join = [f"{each}:7400" for each in their_list]
         async with causalcast.open("t3", listen="s1:7400", join=join, journal=tmp_path / "t3") as stranger:
-            await asyncio.sleep(PATIENCE_S - 5)
+            await asyncio.sleep(FOREIGN_GRACE_S - 5)
             assert members.evicted == []
             assert stranger.id != members.groups["w1"].id
 
@@ -333,7 +333,7 @@ async def has_beaten_seeds_with_another_spelling(members):
     await members.start(*SEEDS)
     await members.start("w1", journal=True)
     await members.split_by_restarting_the_seeds(["w1"], join=[f"{seed}.lan" for seed in SEEDS])
-    await until(lambda: set(SEEDS) <= set(members.evicted), 3 * PATIENCE_S)
+    await until(lambda: set(SEEDS) <= set(members.evicted), 3 * FOREIGN_GRACE_S)
 
 
 @pytest.mark.parametrize("is_called_at_its_start", [True, False], ids=["a start", "a running group"])
@@ -350,7 +350,7 @@ def test_a_stranger_waits_its_minute_whatever_the_group_has_just_been_through(be
         network.divide({} if is_called_at_its_start else {"s1": 1})
         async with causalcast.open("s1", listen="s1:7400", join=["seed.test:7400"]) as stranger:
             network.divide({})
-            await asyncio.sleep(PATIENCE_S - 5)
+            await asyncio.sleep(FOREIGN_GRACE_S - 5)
             await stranger.broadcast(b"still a member")
             assert stranger.id != members.groups["w1"].id
 
@@ -365,7 +365,7 @@ def test_a_founder_without_a_list_that_has_given_way_after_its_minute_is_called_
         await members.start("w1", "w2", join=["old", "s1"])
         await members.stop("old")
         await members.start("s1", join=[])
-        await until(members.is_one_group, 2 * PATIENCE_S)
+        await until(members.is_one_group, 2 * FOREIGN_GRACE_S)
         assert members.evicted == ["s1"]
 
     play(story, tmp_path)
@@ -383,7 +383,7 @@ def test_a_stranger_without_a_list_is_not_taken_for_a_known_founder_that_has_giv
         await until(lambda: members.evicted)
         await members.stop("s1")
         async with causalcast.open("stranger", listen="s1:7400") as stranger:
-            await asyncio.sleep(PATIENCE_S - 5)
+            await asyncio.sleep(FOREIGN_GRACE_S - 5)
             await stranger.broadcast(b"still a member")
             assert stranger.id != members.groups["w1"].id
 

@@ -39,7 +39,7 @@ def test_a_leave_is_not_heard_if_the_link_stalls_just_before_it(cluster, pair):
     departure = host_of(pair[0]).departure
     cluster.run(departure.prepare_leave(5))
     cluster.stall("a", "b", 100)
-    departure.end_for_good()
+    departure.leave_on_close()
     cluster.run(pair[0].close(3))
     assert not departure.is_leave_heard(has_finished=False)
 

@@ -21,7 +21,7 @@ def test_a_repair_asks_no_evicted_member(tmp_path):
         cube["c"].evict("a")
         topic = pubsub_topics(cube["c"])["t"]
         host = host_of(cube["c"])
-        host.pubsub.repairer.doubt(topic)
+        host.pubsub.repairer.ask_all_members(topic)
         assert topic.repair.due == [host.roster.slot("b")]
 
     play_in(tmp_path, scene, "abc")

@@ -297,7 +297,7 @@ def test_members_that_have_just_entered_hold_up_no_other_claim(play):
 
 
 def test_a_member_with_too_many_callers_makes_no_name_a_used_one(play, limits):
-    limits(STRANGERS=3)
+    limits(MAX_UNIDENTIFIED=3)
 
     async def scene(cube):
         for name in cube.names:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from causalcast.runtime.limits import LET_GO_S
+from causalcast.runtime.limits import DROP_LINK_S
 from causalcast.store.operating.problems import problems_of
 from tests.store.server.peers.support import EXACT, NAMES, ask, cut, store
 
@@ -45,7 +45,7 @@ def test_a_quorum_that_was_evicted_by_force_reports_a_conflict_and_keeps_its_wri
         for name in NAMES[1:]:
             ask(cluster, "paris", "causal", "evict", name, "force")
         assert [ask(cluster, "london", "rpush", "orders", order) for order in range(3)] == [1, 2, 3]
-        cluster.advance(LET_GO_S)
+        cluster.advance(DROP_LINK_S)
         for name in NAMES[1:] * restarts:
             cluster.kill(name)
         cluster.heal()

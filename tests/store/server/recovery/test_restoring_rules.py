@@ -98,7 +98,7 @@ def test_a_restore_says_what_it_needs(files):
     with pytest.raises(StoreError, match="no table of places"):
         restore_of("paris", paris, Path(__file__).parents[2] / "rdb" / "redis-7.rdb")
     with pytest.raises(StoreError, match="both a place and a home"):
-        restore_of("paris", paris, chosen=KeySelection(patterns=[b"eu:*"])).founding_places([], [(b"jp:*", "paris")])
+        restore_of("paris", paris, chosen=KeySelection(patterns=[b"eu:*"])).bootstrap_places([], [(b"jp:*", "paris")])
 
 
 def test_the_files_of_two_sites_give_a_store_with_its_rules_whatever_the_options_say(files, tmp_path):
@@ -180,7 +180,7 @@ def test_a_founder_that_prepares_does_not_wait_for_itself_in_the_list_of_all():
     async def main():
         own, absent = (f"127.0.0.1:{free_port()}" for _ in range(2))
         group = causalcast.open("paris", listen=own, join=[own, absent])
-        async with asyncio.timeout(60), with_store_options(group, founding=True, preparing=lambda: True):
+        async with asyncio.timeout(60), with_store_options(group, bootstraps=True, preparing=lambda: True):
             assert list(group.members.names) == ["paris"]
 
     clock.run(main())

@@ -160,7 +160,7 @@ def _follow(files: list[File], state: _Offsets, found: list[Lines], mapping: Log
         earlier = rotation.earlier_runs(files) if mapping is None else {}
         files = [file for file in files if file.path not in earlier]
         if any(file.path in keys and keys[file.path] not in state.positions for file in files):
-            files = rotation.mended(files)
+            files = rotation.with_lines_joined(files)
             keys |= {file.path: _identity(file, mapping) for file in files if keys.get(file.path) == ""}
     for file in sorted(files, key=rotation.age):
         if not (key := keys.get(file.path)):

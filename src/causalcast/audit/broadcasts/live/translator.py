@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.result import Finding
 
-PATIENCE: Final = 10
+MAX_WAIT_STEPS: Final = 10
 """Steps for which a delivery waits for its broadcast, once all files are read to their ends."""
 MAX_WAITING: Final = 500_000
 """The most waiting events of one process, and the most ids in `Translator.missed`."""
@@ -197,7 +197,7 @@ class Translator:
         """Yield the rows of a process up to the first that still waits for its broadcast."""
         log = self.logs[name]
         done = 0
-        patient = log.waited < PATIENCE and len(log.waiting) < MAX_WAITING
+        patient = log.waited < MAX_WAIT_STEPS and len(log.waiting) < MAX_WAITING
         for event in log.waiting:
             source = self._source(event)
             if source is None and patient:

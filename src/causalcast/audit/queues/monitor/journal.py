@@ -49,17 +49,17 @@ class FindingsJournal:
         with contextlib.suppress(FileNotFoundError, msgspec.MsgspecError):
             saved = msgspec.json.decode((folder / _PURPOSE).read_bytes(), type=_Purpose)
         if saved is None:
-            self.begin_anew("is damaged" if self.checkpoint.exists() else None)
+            self.discard_checkpoint("is damaged" if self.checkpoint.exists() else None)
         elif changed := [name for name, text in self._purpose.made_for.items() if saved.made_for.get(name) != text]:
-            self.begin_anew(f"was made for another {' and '.join(changed)}")
+            self.discard_checkpoint(f"was made for another {' and '.join(changed)}")
         elif not self.checkpoint.exists():  # the steps count from 0 again, and would replace the earlier findings
-            self.begin_anew("was removed")
+            self.discard_checkpoint("was removed")
         else:
             self._purpose = saved
             for file in self.findings.glob(f"{saved.generation:04d}-*.jsonl"):
                 self.counts += _counted(file.read_bytes())
 
-    def begin_anew(self, reason: str | None) -> None:
+    def discard_checkpoint(self, reason: str | None) -> None:
         """Discard the checkpoint, and say why if there was one."""
         if reason is not None:
             self._say(f"The checkpoint in {self._folder} {reason}: starting over. The findings so far stay there.")

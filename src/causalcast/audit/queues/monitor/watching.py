@@ -184,7 +184,7 @@ class QueueWatcher:
                         cause = str(error).removeprefix("a Spark job failed: ")
                         raise InputUnusable(f"{source}: {cause}: check the login in --kafka-option") from None
                     if any(words in str(error.__cause__) for words in _RECORDS_GONE):
-                        journal.begin_anew("names records that the topic no longer has")
+                        journal.discard_checkpoint("names records that the topic no longer has")
                     attempts.failed(error)
 
     @contextlib.contextmanager
@@ -216,7 +216,7 @@ class QueueWatcher:
                 window, is_discarded = MessageWindow.restored(saved.window, terms)
                 if not is_discarded:
                     return saved, window
-            journal.begin_anew("is damaged")
+            journal.discard_checkpoint("is damaged")
         return _FolderCheckpoint(0, "", b""), MessageWindow.restored(None, terms)[0]
 
     def _maker(self, found: Sequence[Lines], terms: MonitorTerms) -> ArrivalMaker:

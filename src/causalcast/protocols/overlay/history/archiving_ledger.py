@@ -46,7 +46,7 @@ class ArchivingLedger(Ledger):
     def count(self, origin: ProcessId) -> int:
         return self.recent.get(origin) or self._old.get(origin) or self.archive.count(origin)
 
-    def is_late(self, origin: ProcessId, counter: int) -> bool:
+    def is_already_counted(self, origin: ProcessId, counter: int) -> bool:
         return counter <= (self.recent.get(origin) or self.count(origin))
 
     def dormant(self) -> tuple[MessageId, ...]:

@@ -69,7 +69,7 @@ class Ledger:
         """The number of the latest message of `origin`; 0 if none is known."""
         return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
 
-    def is_late(self, origin: ProcessId, counter: int) -> bool:
+    def is_already_counted(self, origin: ProcessId, counter: int) -> bool:
         """Whether a message that no link was expected to bring already counts as delivered, as a skipped one does."""
         return counter <= self._skipped.get(origin, 0)
 

@@ -118,8 +118,8 @@ class Arcs(Overlay):
         "_rescuers",
         "_seeking",
         "_theirs",
-        "hands_on",
-        "of",
+        "parameters",
+        "uses_socket_rules",
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Answer, Arc, Introduce, Exchange, Leave, Meet)
@@ -127,8 +127,8 @@ class Arcs(Overlay):
 
     def __init__(self, port: Port, parameters: ArcParameters, group: str) -> None:
         super().__init__(port, group)
-        self.of = parameters
-        self.hands_on = False
+        self.parameters = parameters
+        self.uses_socket_rules = False
         """Whether the rules for sockets apply (see `spray`), such as that a contact delegates a join to a neighbour."""
         self._theirs: dict[ProcessId, None] = {}
         """The peers that have this process in their partial views."""
@@ -187,7 +187,7 @@ class Arcs(Overlay):
     def start(self) -> None:
         """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
-            self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+            self._port.set_timer(1 + int(self._port.random.random() * self.parameters.round_ns), ROUND_TIMER)
 
     def rest(self) -> None:
         self._awake = False
@@ -262,7 +262,7 @@ class Arcs(Overlay):
         self._down(peer)
         stranded = set(self._arcs()) <= {peer}
         self._failed(peer)
-        self._stir()
+        self._resume_rounds()
         if stranded and self.member:
             self._call_all()
 
@@ -273,7 +273,7 @@ class Arcs(Overlay):
 
     def meet(self, peer: ProcessId) -> None:
         if self.member and peer not in self._neighbours:
-            self._stir()
+            self._resume_rounds()
             self._take_for_repair(peer)
 
     # ------------------------------------------------------------------ messages
@@ -311,12 +311,12 @@ class Arcs(Overlay):
         if joiner in self._neighbours:
             self._gone(joiner)
         ends = self._ends_for(joiner)
-        deputies = [peer for peer in self._neighbours if self._usable(peer)] if self.hands_on else []
+        deputies = [peer for peer in self._neighbours if self._usable(peer)] if self.uses_socket_rules else []
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
         self._theirs[joiner] = None
         self._up(joiner, joining=True)
-        self._stir()
+        self._resume_rounds()
         if deputies:
             self._port.send((self._one_of(deputies),), Introduce(joiner, as_contact=True))
             return
@@ -337,7 +337,7 @@ class Arcs(Overlay):
         for peer in ends:
             self._port.send((peer,), Introduce(joiner, contact=sender))
         if ends:
-            self._stir()
+            self._resume_rounds()
             return
         way = without_loops((self.name, sender, *filter(None, [message.contact]), joiner))
         self._take(joiner, way if len(way) > 2 else (), self._introductions(joiner))
@@ -376,7 +376,7 @@ class Arcs(Overlay):
         elif sender in self._lost or not self._neighbours or self._rescuers:
             self._rescuers = max(self._rescuers - 1, 0)
             self._lost.pop(sender, None)
-            self._stir()
+            self._resume_rounds()
             self._take_for_repair(sender)
         elif sender == self._mixed and sender not in self._neighbours:
             self._mix(sender)
@@ -384,10 +384,10 @@ class Arcs(Overlay):
     def _mix(self, peer: ProcessId) -> None:
         """Replace an entry of the partial view by one for `peer`.
 
-        In a small view, the oldest arc may be the only one between two parts of the group. With `hands_on`, such a view
-        therefore drops only an arc that it has twice.
+        In a small view, the oldest arc may be the only one between two parts of the group. With `uses_socket_rules`,
+        such a view therefore drops only an arc that it has twice.
         """
-        if not self.hands_on or len(self._arcs()) >= ENOUGH_ARCS:
+        if not self.uses_socket_rules or len(self._arcs()) >= ENOUGH_ARCS:
             self._take_instead_of_oldest(peer)
             return
         arcs = [name for name in self._arcs() if name not in self._on_offer]
@@ -397,7 +397,7 @@ class Arcs(Overlay):
 
     def _take_for_repair(self, peer: ProcessId) -> None:
         """Add a rediscovered peer to the view. Its lost entry was already replaced, so a full view drops the oldest."""
-        if self.hands_on and len(self._arcs()) >= ENOUGH_ARCS:
+        if self.uses_socket_rules and len(self._arcs()) >= ENOUGH_ARCS:
             self._take_instead_of_oldest(peer)
         else:
             self._take(peer, ())
@@ -441,7 +441,7 @@ class Arcs(Overlay):
         """Remove one entry for `peer` from the partial view. After the last, its link stays open for a while."""
         if self._remove(peer) and peer not in self._arcs() and peer in self._neighbours:
             self._linger[peer] = None
-            self._port.set_timer(self.of.linger_ns, (LINGER_TIMER, peer))
+            self._port.set_timer(self.parameters.linger_ns, (LINGER_TIMER, peer))
 
     def _close(self, peer: ProcessId) -> None:
         """Close the link to `peer` if neither process has the other in its view, and the link does not linger."""
@@ -467,13 +467,14 @@ class Arcs(Overlay):
 
     def _end_offer(self) -> None:
         self._offered = None
-        if self.hands_on:
+        if self.uses_socket_rules:
             self._port.cancel_timer(REPLY_TIMER)
 
     def _down(self, peer: ProcessId) -> None:
         super()._down(peer)
-        # The partner will not reply, so end the exchange. Without `hands_on`, the next round replaces the offer.
-        if self.hands_on and self._offered is not None and self._offered[0] == peer:
+        # The partner will not reply, so end the exchange. Without `uses_socket_rules`, the next round
+        # replaces the offer.
+        if self.uses_socket_rules and self._offered is not None and self._offered[0] == peer:
             self._end_offer()
 
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
@@ -504,7 +505,7 @@ class Arcs(Overlay):
                 # A new offer would go to the same partner, which may not count this process as a neighbour.
                 self.suspect(self._offered[0])
         elif isinstance(timer, tuple) and self.is_pinned(timer[1]):
-            self._port.set_timer(self.of.round_ns, timer)
+            self._port.set_timer(self.parameters.round_ns, timer)
         elif isinstance(timer, tuple) and self._linger.pop(timer[1], timer[1]) is None:
             self._port.send((timer[1],), Arc(False))
             self._close(timer[1])
@@ -513,26 +514,26 @@ class Arcs(Overlay):
         self._quiet += 1
         self._rescuers = 0
         alone = not self._neighbours and bool(self._heard)
-        self._awake = alone or bool(self._lost) or self._quiet < self.of.quiet_rounds
+        self._awake = alone or bool(self._lost) or self._quiet < self.parameters.quiet_rounds
         if self._awake:
-            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+            self._port.set_timer(self.parameters.round_ns, ROUND_TIMER)
         if not self.member:
             return
         self._seek_lost()
-        if self._quiet > self.of.quiet_rounds:
+        if self._quiet > self.parameters.quiet_rounds:
             return
-        strangers = [name for name in self._heard if name not in self._neighbours]
-        if strangers and self._quiet % self.of.mix_every == 0:
-            self._mixed = self._one_of(strangers)
+        non_neighbours = [name for name in self._heard if name not in self._neighbours]
+        if non_neighbours and self._quiet % self.parameters.mix_every == 0:
+            self._mixed = self._one_of(non_neighbours)
             self._port.send((self._mixed,), Meet(False))
-        if self.hands_on and self._offered is not None:
+        if self.uses_socket_rules and self._offered is not None:
             # The partner may already have handed over its arcs. A new offer would lose them, and can split the overlay.
             return
         partner = self._partner()
         if partner is not None:
             sample = self._sample(partner, reply=False)
             self._offered = (partner, tuple(sample))
-            if self.hands_on:
+            if self.uses_socket_rules:
                 self._port.set_timer(REPLY_NS, REPLY_TIMER)
             self._port.send(
                 (partner,), Exchange(False, tuple(self.name if name == partner else name for name in sample))
@@ -544,12 +545,12 @@ class Arcs(Overlay):
         elif self._seeking.is_due(self._port, has_lost_peers=bool(self._lost)):
             self._port.send((self._one_of(tuple(self._lost)),), Meet(False))
 
-    def _stir(self) -> None:
+    def _resume_rounds(self) -> None:
         """Restart or prolong the exchange rounds, because a nearby member has joined or left."""
         self._quiet = 0
         if not self._awake:
             self._awake = True
-            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+            self._port.set_timer(self.parameters.round_ns, ROUND_TIMER)
 
     def _usable(self, peer: ProcessId) -> bool:
         """Whether `peer` may take part in a view exchange, as partner or as entry: its link must carry messages."""

@@ -45,7 +45,7 @@ class Cyclon(Arcs):
     def _add(self, peer: ProcessId) -> None:
         if peer in self._view:
             return
-        if len(self._view) >= self.of.view:
+        if len(self._view) >= self.parameters.view:
             self._give(next(iter(self._view)))
         self._view[peer] = None
 
@@ -55,7 +55,7 @@ class Cyclon(Arcs):
     def _failed(self, peer: ProcessId) -> None:
         self._view.pop(peer, None)
         others = [name for name in self._theirs if name not in self._view]
-        if others and len(self._view) < self.of.view // 2:
+        if others and len(self._view) < self.parameters.view // 2:
             self._take(self._one_of(others), ())
 
     def _partner(self) -> ProcessId | None:
@@ -64,8 +64,8 @@ class Cyclon(Arcs):
     def _sample(self, partner: ProcessId, *, reply: bool) -> list[ProcessId]:
         usable = [peer for peer in self._view if self._usable(peer) and peer != partner]
         if reply:
-            return self._port.random.sample(usable, min(self.of.exchanged, len(usable)))
-        return [partner, *self._port.random.sample(usable, min(self.of.exchanged - 1, len(usable)))]
+            return self._port.random.sample(usable, min(self.parameters.exchanged, len(usable)))
+        return [partner, *self._port.random.sample(usable, min(self.parameters.exchanged - 1, len(usable)))]
 
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
         if partner in given:
@@ -74,7 +74,7 @@ class Cyclon(Arcs):
         for name in names:
             if name == self.name or name in self._view:
                 continue
-            if len(self._view) >= self.of.view:
+            if len(self._view) >= self.parameters.view:
                 if not replaceable:
                     return
                 self._give(replaceable.pop())

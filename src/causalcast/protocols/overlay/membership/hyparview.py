@@ -94,14 +94,13 @@ class HyParViewParameters:
 class HyParView(Overlay):
     """One process's active and passive views in HyParView. `_neighbours` is the active view.
 
-    Invariants: neither view exceeds its size in `of`, no peer is in both, and this process is in neither.
+    Invariants: neither view exceeds its size in `parameters`, no peer is in both, and this process is in neither.
     """
 
     __slots__ = (
         "_asked",
         "_awake",
         "_contact",
-        "_given_up",
         "_lost",
         "_passive",
         "_quiet",
@@ -109,7 +108,8 @@ class HyParView(Overlay):
         "_round",
         "_seeking",
         "_sent",
-        "of",
+        "_to_replace",
+        "parameters",
     )
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (
@@ -134,10 +134,12 @@ class HyParView(Overlay):
     ) -> None:
         """`active` and `passive` are the sizes of the views; 0 leaves them at 5 and 30, whatever the roster says."""
         super().__init__(port, roster.group)
-        self.of = parameters or HyParViewParameters.of(DEFAULT_SIZE)
+        self.parameters = parameters or HyParViewParameters.of(DEFAULT_SIZE)
         if active or passive:
-            self.of = replace(self.of, active=active or self.of.active, passive=passive or self.of.passive)
-            if self.of.active < 2 or self.of.passive < 1:
+            self.parameters = replace(
+                self.parameters, active=active or self.parameters.active, passive=passive or self.parameters.passive
+            )
+            if self.parameters.active < 2 or self.parameters.passive < 1:
                 raise ValueError(f"views need at least 2 active peers and 1 passive one, not {active} and {passive}")
         self._passive: dict[ProcessId, None] = {}
         self._lost: dict[ProcessId, None] = {}
@@ -149,7 +151,7 @@ class HyParView(Overlay):
         """The names in this process's last SHUFFLE, which are the first to be replaced by the names in the reply."""
         self._contact: ProcessId | None = None
         """The member through which this process is joining, until that member accepts it."""
-        self._given_up: ProcessId = ""
+        self._to_replace: ProcessId = ""
         """The neighbour to disconnect if the last peer asked agrees to be a neighbour and the active view is full."""
         self._round = 0
         self._quiet = 0
@@ -161,7 +163,7 @@ class HyParView(Overlay):
     def start(self) -> None:
         """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
-            self._port.set_timer(1 + int(self._port.random.random() * self.of.round_ns), ROUND_TIMER)
+            self._port.set_timer(1 + int(self._port.random.random() * self.parameters.round_ns), ROUND_TIMER)
 
     def rest(self) -> None:
         self._awake = False
@@ -170,7 +172,7 @@ class HyParView(Overlay):
         self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
     ) -> None:
         super().adopt(view, incoming, anybody)
-        self._learn(anybody(self.of.passive))
+        self._learn(anybody(self.parameters.passive))
 
     def join(self, contact: ProcessId) -> None:
         self.member = False
@@ -205,7 +207,7 @@ class HyParView(Overlay):
 
     def meet(self, peer: ProcessId) -> None:
         if self.member and peer not in self._neighbours and peer not in self._asked:
-            self._stir()
+            self._resume_rounds()
             self._swap(peer)
 
     # ------------------------------------------------------------------ messages
@@ -246,10 +248,10 @@ class HyParView(Overlay):
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
         others = [peer for peer in self._neighbours if peer != joiner]
-        self._stir()
+        self._resume_rounds()
         self._add(joiner, joining=True)
         if others:
-            self._port.send(others, ForwardJoin(joiner, self.of.walk, (self.name,)))
+            self._port.send(others, ForwardJoin(joiner, self.parameters.walk, (self.name,)))
 
     def _walk(self, sender: ProcessId, message: ForwardJoin) -> None:
         """Pass a FORWARDJOIN on at random, or at the end of its walk ask the joiner to be a neighbour."""
@@ -258,11 +260,11 @@ class HyParView(Overlay):
         if joiner == self.name:
             return
         nexts = [peer for peer in self._neighbours if peer not in (sender, joiner)]
-        if hops <= 0 or not nexts or len(message.path) > self.of.walk:
+        if hops <= 0 or not nexts or len(message.path) > self.parameters.walk:
             if joiner not in self._neighbours and joiner not in self._asked:
                 self._ask(joiner, high=True, route=(joiner, *message.path, self.name))
             return
-        if hops == self.of.passive_walk:
+        if hops == self.parameters.passive_walk:
             self._remember(joiner)
         self._port.send((self._one_of(nexts),), ForwardJoin(joiner, hops - 1, (*message.path, self.name)))
 
@@ -270,7 +272,7 @@ class HyParView(Overlay):
         """Accept a request to be neighbours if it has high priority or the active view has a free slot."""
         if sender in self._neighbours:
             self._port.send((sender,), Answer(True))
-        elif self.member and (message.high or len(self._neighbours) < self.of.active):
+        elif self.member and (message.high or len(self._neighbours) < self.parameters.active):
             self._port.connect(sender)
             self._port.send((sender,), Answer(True))
             self._asked.pop(sender, None)
@@ -309,7 +311,7 @@ class HyParView(Overlay):
             return
         self._down(sender)
         if message.gone:
-            self._stir()
+            self._resume_rounds()
         else:
             self._remember(sender)
             self._refused[sender] = None
@@ -344,9 +346,9 @@ class HyParView(Overlay):
         self._passive.pop(peer, None)
         if known:
             if peer not in self._lost:
-                self._stir()
+                self._resume_rounds()
             self._lost.pop(peer, None)
-            if len(self._lost) >= self.of.passive:
+            if len(self._lost) >= self.parameters.passive:
                 del self._lost[next(iter(self._lost))]
             self._lost[peer] = None
             if self._quiet < SEEKING_ROUNDS:
@@ -367,22 +369,22 @@ class HyParView(Overlay):
         self._refused.clear()
         if self.member:
             self._seek_lost()
-        if self.member and (self._quiet < self.of.quiet_rounds or not self._neighbours):
+        if self.member and (self._quiet < self.parameters.quiet_rounds or not self._neighbours):
             self._fill()
             self._shuffle()
-            if self._round % self.of.mix_every == 0:
+            if self._round % self.parameters.mix_every == 0:
                 self._mix()
         self._quiet += 1
-        self._awake = bool(self._lost) or self._quiet < self.of.quiet_rounds
+        self._awake = bool(self._lost) or self._quiet < self.parameters.quiet_rounds
         if self._awake:
-            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+            self._port.set_timer(self.parameters.round_ns, ROUND_TIMER)
 
-    def _stir(self) -> None:
+    def _resume_rounds(self) -> None:
         """Restart or prolong the rounds of view maintenance, because a nearby member has joined or left."""
         self._quiet = 0
         if not self._awake:
             self._awake = True
-            self._port.set_timer(self.of.round_ns, ROUND_TIMER)
+            self._port.set_timer(self.parameters.round_ns, ROUND_TIMER)
 
     def _join_again(self) -> None:
         """Retry the join through another known peer if there is one, and otherwise through the original contact."""
@@ -399,7 +401,7 @@ class HyParView(Overlay):
         if not self._neighbours:
             return
         random = self._port.random
-        of = self.of
+        of = self.parameters
         active = list(self._neighbours)
         passive = list(self._passive)
         self._sent = tuple(random.sample(passive, min(of.shuffle_passive, len(passive))))
@@ -408,14 +410,14 @@ class HyParView(Overlay):
 
     def _mix(self) -> None:
         candidates = [peer for peer in self._passive if peer not in self._asked]
-        if candidates and not self._asked and self._quiet < self.of.quiet_rounds:
+        if candidates and not self._asked and self._quiet < self.parameters.quiet_rounds:
             self._swap(self._one_of(candidates))
 
     def _swap(self, peer: ProcessId) -> None:
         """Ask `peer` to be a neighbour, in place of a current neighbour if the active view is full."""
-        full = len(self._neighbours) >= self.of.active
-        self._given_up = self._dispensable() if full else ""
-        self._ask(peer, high=True, instead=self._given_up)
+        full = len(self._neighbours) >= self.parameters.active
+        self._to_replace = self._dispensable() if full else ""
+        self._ask(peer, high=True, instead=self._to_replace)
 
     def _seek_lost(self) -> None:
         candidates = [peer for peer in self._lost if peer not in self._asked]
@@ -432,24 +434,24 @@ class HyParView(Overlay):
         if peer in self._lost:
             # Two partitions have reconnected, so restart the rounds to mix their views.
             del self._lost[peer]
-            self._stir()
+            self._resume_rounds()
         if peer in self._neighbours:
             return
-        if len(self._neighbours) >= self.of.active:
-            given_up = self._given_up
-            if given_up in self._neighbours and not self.is_pinned(given_up):
-                self._part(given_up, Disconnect(False, "", True))
+        if len(self._neighbours) >= self.parameters.active:
+            to_replace = self._to_replace
+            if to_replace in self._neighbours and not self.is_pinned(to_replace):
+                self._part(to_replace, Disconnect(False, "", True))
             else:
                 self._part(self._dispensable(), Disconnect(False, instead or peer))
-        self._given_up = ""
+        self._to_replace = ""
         self._up(peer, joining=joining, route=route)
 
     def _dispensable(self) -> ProcessId:
         """Choose a random neighbour to disconnect. One in a long transfer is chosen only if all neighbours are."""
         return self._one_of([peer for peer in self._neighbours if not self.is_pinned(peer)] or self._neighbours)
 
-    def _part(self, peer: ProcessId, farewell: Disconnect) -> None:
-        self._port.send((peer,), farewell)
+    def _part(self, peer: ProcessId, disconnect: Disconnect) -> None:
+        self._port.send((peer,), disconnect)
         self._down(peer)
         self._port.disconnect(peer)
         self._remember(peer)
@@ -458,14 +460,14 @@ class HyParView(Overlay):
         """Ask passive peers until there will be enough neighbours, or none is left to ask in this round."""
         if not self.member:
             return
-        while len(self._neighbours) + len(self._asked) < self.of.active:
+        while len(self._neighbours) + len(self._asked) < self.parameters.active:
             candidates = [peer for peer in self._passive if peer not in self._refused and peer not in self._asked]
             if not candidates:
                 break
             self._ask(self._one_of(candidates), high=not self._neighbours)
         if not self._neighbours and not self._asked:
             untried = [peer for peer in dict.fromkeys((*self._reserve, *self._lost)) if peer not in self._refused]
-            for peer in untried[: self.of.active]:
+            for peer in untried[: self.parameters.active]:
                 self._refused[peer] = None
                 self._ask(peer, high=True)
 
@@ -479,7 +481,7 @@ class HyParView(Overlay):
         passive = self._passive
         if peer == self.name or peer in self._neighbours or peer in passive:
             return
-        if len(passive) >= self.of.passive:
+        if len(passive) >= self.parameters.passive:
             first = next((name for name in sent if name in passive), None)
             del passive[self._one_of(passive) if first is None else first]
         passive[peer] = None

@@ -73,7 +73,7 @@ class Spray(Arcs):
     ) -> None:
         """Create the view. `seeds` says that joiners contact a few seed members instead of random ones."""
         super().__init__(port, parameters or ArcParameters(), roster.group)
-        self.hands_on = seeds
+        self.uses_socket_rules = seeds
         self._view: list[ProcessId] = []
         self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
         """For each link that an exchange opened within `linger_ns`, the peers that handed over its view entries."""
@@ -100,7 +100,7 @@ class Spray(Arcs):
 
     def _ends_for(self, joiner: ProcessId) -> list[ProcessId]:
         ends = super()._ends_for(joiner)
-        if not self.hands_on:
+        if not self.uses_socket_rules:
             return ends
         ends = [peer for peer in dict.fromkeys(ends) if peer not in self._joiners]
         others = [peer for peer in self._neighbours if peer != joiner and peer not in ends]
@@ -109,14 +109,14 @@ class Spray(Arcs):
 
     def _introduced(self, sender: ProcessId, message: Introduce) -> None:
         super()._introduced(sender, message)
-        if self.hands_on and message.joiner in self._view:
+        if self.uses_socket_rules and message.joiner in self._view:
             self._joiners[message.joiner] = None
 
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
         # Track the giver for a fixed time, since a pong from behind NAT makes the link safe even if the dial fails.
-        if self.hands_on and name != self.name and name not in self._neighbours:
+        if self.uses_socket_rules and name != self.name and name not in self._neighbours:
             self._givers[name] = {}
-            self._port.set_timer(self.of.linger_ns, (GIVERS_TIMER, name))
+            self._port.set_timer(self.parameters.linger_ns, (GIVERS_TIMER, name))
         if name in self._givers and name != partner:
             self._givers[name][partner] = None
         super()._take_from(partner, name)
@@ -148,7 +148,9 @@ class Spray(Arcs):
         """Compensate for `lost` removed view entries by duplicating remaining ones."""
         size = len(self._view) + lost
         for _ in range(lost):
-            is_replaced = len(self._view) < ENOUGH_ARCS if self.hands_on else self._port.random.random() >= 1 / size
+            is_replaced = (
+                len(self._view) < ENOUGH_ARCS if self.uses_socket_rules else self._port.random.random() >= 1 / size
+            )
             if is_replaced:
                 self._view.append(self._one_of(self._view))
 

@@ -1,9 +1,9 @@
 """Repair in `tcb-dynamic`: a member fetches the dots that it lacks from any member that has them.
 
-Two conditions start a fetch. Either a dot or phantom has waited for `PATIENCE_NS` for a cause that does not come: its
-origin has that cause, and keeps the cause until everybody has it. Or a member says that it has *parked* this process:
-it has stopped sending broadcasts to this process, which was not reading them. Either way `Lacking` says what is
-delivered here, and `Supply` brings the next dots in causal order. The receiver sets the pace, so catching up takes
+Two conditions start a fetch. Either a dot or phantom has waited for `REPAIR_TIMEOUT_NS` for a cause that does not come:
+its origin has that cause, and keeps the cause until everybody has it. Or a member says that it has *parked* this
+process: it has stopped sending broadcasts to this process, which was not reading them. Either way `Lacking` says what
+is delivered here, and `Supply` brings the next dots in causal order. The receiver sets the pace, so catching up takes
 bounded memory on both sides.
 
 A parked member may lack much, so its supplier reads ahead: the answer promises further supplies, which follow at once.
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 REPAIR_TIMER: Final = "tcb-dynamic.repair"
 
-PATIENCE_NS: Final = 1_000_000_000
+REPAIR_TIMEOUT_NS: Final = 1_000_000_000
 """The timeout for a missing causal predecessor or a repair response, after which another member is asked."""
 
 SUPPLY_WEIGHT: Final = 4 * 2**20
@@ -178,7 +178,7 @@ class DotRepair:
                 # While broadcasts to the member were suspended, it also missed this process's phantoms.
                 self._ledger.phantoms.acknowledge_soon()
         self._port.send([name], Supply(dots, more, name in members.parked))
-        if not more and members.is_stranger(name):
+        if not more and members.may_be_unknown_joiner(name):
             self.fetch(name)
 
     def _lacked_by(self, name: ProcessId, delivered: Mapping[str, int]) -> Iterator[Dotted]:
@@ -246,7 +246,7 @@ class DotRepair:
         self.stop()
         if members.is_out:
             return
-        if members.is_stranger(name):
+        if members.may_be_unknown_joiner(name):
             again = (supply.more and has_helped) or causes != self.causes_from(name)
             if not again and not self._may_learn_of_joins():
                 self._port.send([name], Refusal("all members that had its join were evicted"))
@@ -280,7 +280,7 @@ class DotRepair:
         have supplied them itself. It may be dead, and the join of its successor may depend on these causes.
         """
         members = self._members
-        if not (members.evicting and members.is_stranger(supplier)):
+        if not (members.evicting and members.may_be_unknown_joiner(supplier)):
             return {}
         past = self._ledger.graph.past_of_waiting(set(filter(members.accepts, members.others)))
         return {column: past.get(column, 0) for name in members.evicting for column in columns_of(name)}
@@ -294,7 +294,7 @@ class DotRepair:
                 self._stalled.clear()
         elif self.delivered_at_timer is None and (self._candidates() or not self._asked.issuperset(self._sources)):
             self.delivered_at_timer = dict(ledger.delivered)
-            self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)
+            self._port.set_timer(REPAIR_TIMEOUT_NS, REPAIR_TIMER)
 
     def ask_again(self) -> None:
         """Allow new repair requests to all members, since a rejected dot or a partial request has left a gap."""
@@ -416,4 +416,4 @@ class DotRepair:
         self._stalled = set(state.stalled)
         self.delivered_at_timer = state.delivered_at_timer
         if self.delivered_at_timer is not None:
-            self._port.set_timer(PATIENCE_NS, REPAIR_TIMER)
+            self._port.set_timer(REPAIR_TIMEOUT_NS, REPAIR_TIMER)

@@ -202,7 +202,7 @@ def _restore_nodes(graph: DotGraph, states: Iterable[DotNodeState], lanes: Lanes
             node.tagged(state.message, tag_of(state.message, state.tag.counts, views[state.tag.version]))
         graph.enter(node)
         if node.stage == RECEIVED:
-            graph.received_one_more(member_of(state.column))
+            graph.increment_pending(member_of(state.column))
     for state in states:
         if state.succ is not None:
             graph.nodes[state.column, state.counter].succ = [graph.nodes[dot] for dot in state.succ]

@@ -113,8 +113,8 @@ def check_transfer(state: Transfer, contact: ProcessId, joiner: ProcessId) -> No
         raise ProtocolViolationError(f"counts of {len(columns)} columns cannot be {state.taken}")
     vectors = (member.heard for member in state.members if member.heard)
     floors = {} if state.history is None else state.history.floors
-    if strangers := floors.keys() - set(columns):
-        raise ProtocolViolationError(f"{min(strangers)!r} is not a column")
+    if unknown := floors.keys() - set(columns):
+        raise ProtocolViolationError(f"{min(unknown)!r} is not a column")
     pasts = chain((node.counts for node in state.nodes), (counts for _, counts in floors.values()))
     for counts in chain((state.taken, state.stable, _word_of(state)), vectors, pasts):
         if not _within(counts, state.taken):
@@ -146,8 +146,8 @@ def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None
     # An eviction can begin before the join of its member is delivered.
     evicted = {each.member for each in state.evictions}
     impossible = {name for name in evicted if name in (contact, joiner) or not is_process_name(name)}
-    if strangers := impossible | {phantom.origin for phantom in state.phantoms} - others:
-        raise ProtocolViolationError(f"{min(strangers)!r} is not another member")
+    if unknown := impossible | {phantom.origin for phantom in state.phantoms} - others:
+        raise ProtocolViolationError(f"{min(unknown)!r} is not another member")
 
 
 def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:

@@ -189,7 +189,7 @@ class DotBacklog:
             raise ProtocolViolationError(f"page {min(needed - here)} of the backlog was never sent")
         for number in here - needed:
             del self.store[number]
-        self._take_up(state)
+        self._load(state)
 
     def snapshot(self) -> BacklogState:
         """Return the state of the backlog for a snapshot."""
@@ -203,9 +203,9 @@ class DotBacklog:
         self.store.update(state.stored)
         self.last_told = state.last_told
         self.unseen = state.unseen
-        self._take_up(state)
+        self._load(state)
 
-    def _take_up(self, state: BacklogState) -> None:
+    def _load(self, state: BacklogState) -> None:
         self.room = state.room
         self.marks = list(state.marks)
         self.pages = list(state.pages)

@@ -198,7 +198,7 @@ class DotGraph:
         else:
             return None
         node.kept = message
-        self.received_one_more(message.origin)
+        self.increment_pending(message.origin)
         return node
 
     def queue_up(self, message: DottedMessage) -> bool:
@@ -219,11 +219,11 @@ class DotGraph:
         self.pending[origin] += 1
         return True
 
-    def received_one_more(self, origin: ProcessId) -> None:
+    def increment_pending(self, origin: ProcessId) -> None:
         """Count a dot of `origin` that has arrived and is not delivered."""
         self.pending[origin] = self.pending.get(origin, 0) + 1
 
-    def received_no_more(self, origin: ProcessId) -> None:
+    def decrement_pending(self, origin: ProcessId) -> None:
         """Stop counting a dot of `origin`, because it is delivered or dropped."""
         left = self.pending[origin] - 1
         if left:
@@ -282,7 +282,7 @@ class DotGraph:
 
     def refuse(self, node: DotNode) -> None:
         """Drop the dot of `node` as if it had never arrived. A placeholder remains if other nodes wait for it."""
-        self.received_no_more(member_of(node.column))
+        self.decrement_pending(member_of(node.column))
         node.stage = SLOT
         node.kept = None
         if not node.succ:
@@ -352,7 +352,7 @@ class DotGraph:
         for node in nodes:
             self.leave(node)
             if node.message is not None:
-                self.received_no_more(node.message.origin)
+                self.decrement_pending(node.message.origin)
         for node in list(self.singles.values()):
             if node.succ is not None:
                 node.succ = [after for after in node.succ if id(after) not in gone]

@@ -32,7 +32,7 @@ OUT: Final = "out"
 """This process has left, or was evicted or refused."""
 
 
-class Other(msgspec.Struct, eq=False):
+class PeerRecord(msgspec.Struct, eq=False):
     """What this process knows of another member. Snapshots contain the names of these fields."""
 
     status: int = PRESENT
@@ -90,7 +90,7 @@ class MemberTable:
         """Create the table of the process `name`. `founders` are the other initial members of the group."""
         self.name = name
         self.state = MEMBER
-        self.others = {founder: Other(open=True) for founder in founders}
+        self.others = {founder: PeerRecord(open=True) for founder in founders}
         """The other members, including former members whose state has not been dropped yet."""
         self.gone: set[ProcessId] = set()
         """The members that have left or were evicted, and still have an entry in `others`."""
@@ -166,11 +166,11 @@ class MemberTable:
         """Whether `name` is a current member that is not being evicted."""
         return name in self.others and name not in self.gone and name not in self.evicting
 
-    def listened(self) -> list[ProcessId]:
+    def active_members(self) -> list[ProcessId]:
         """Return the other current members that are not being evicted."""
         return list(filter(self.listens_to, self.others) if self.gone or self.evicting else self.others)
 
-    def is_stranger(self, name: ProcessId) -> bool:
+    def may_be_unknown_joiner(self, name: ProcessId) -> bool:
         """Whether `name` is unknown, and so may be a member whose join this process has not delivered yet."""
         return name not in self.others and name not in self.evicting and name not in self.final_counts
 

@@ -10,7 +10,7 @@ from typing import TypeAlias
 import msgspec
 
 from causalcast.model import RawDot
-from causalcast.protocols.tcb.state.members import Other
+from causalcast.protocols.tcb.state.members import PeerRecord
 from causalcast.protocols.tcb.wire.messages import (
     Carried,
     DottedMessage,
@@ -132,7 +132,7 @@ class MembershipState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The state of the membership layer (`DotMembership`), as a snapshot stores it."""
 
     state: str
-    others: dict[str, Other]
+    others: dict[str, PeerRecord]
     gone: tuple[str, ...]
     forgettable: tuple[str, ...]
     farewells: dict[str, Farewell]

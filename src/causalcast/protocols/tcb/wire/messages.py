@@ -288,7 +288,7 @@ class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A contact's record of another member, in the state transfer to a joiner: see `Other`."""
+    """A contact's record of another member, in the state transfer to a joiner: see `PeerRecord`."""
 
     name: str
     status: int

@@ -166,11 +166,11 @@ class RepairedAggregatingTree(AggregatingTree):
             for s in range(1, self._membership.dimension + 1):
                 if s > reach:
                     # The child gets this message by another route, so release the messages that are delayed for it.
-                    self._let_go([(s, slot, message.counter)])
+                    self._send_delayed([(s, slot, message.counter)])
                 elif children[s - 1] < 0:
                     self._send(s, [message])
 
-    def _let_go(self, keys: Iterable[tuple[int, int, int]]) -> None:
+    def _send_delayed(self, keys: Iterable[tuple[int, int, int]]) -> None:
         """Send the messages that are delayed under `keys`, and the messages that in turn wait for them."""
         slots = self._membership.roster.slots
         for key in keys:
@@ -216,7 +216,7 @@ class RepairedAggregatingTree(AggregatingTree):
     def _views_change(self) -> None:
         self._disturbed = True
         self._heights = bytearray(len(self._membership.roster))
-        self._let_go(list(self._delayed))
+        self._send_delayed(list(self._delayed))
 
     def _compare(self, sender: ProcessId, had: Had) -> None:
         """Request the messages that the sender reports in `had` and that this process lacks."""

@@ -12,8 +12,8 @@ broadcast (at most one per member), and the messages that wait.
 
 | Printed | Here |
 |---|---|
-| CO_BROADCAST, lines 7, 9 and 10 | `Listed.broadcast`; the sending is in `aggregating_tree` |
-| CHECKDELIVERY | `Listed.receive`; its condition is `Listed._missing` |
+| CO_BROADCAST, lines 7, 9 and 10 | `ListedCausesOrdering.broadcast`; the sending is in `aggregating_tree` |
+| CHECKDELIVERY | `ListedCausesOrdering.receive`; its condition is `ListedCausesOrdering._missing` |
 | vector_clock; pending | `_delivered`; `_waiting` |
 
 Departures from the print: a message depends only on the messages that its sender's application has consumed (Younes
@@ -81,7 +81,7 @@ class WaitTally:
         return WaitTally, ()
 
 
-class Listed(ABC):
+class ListedCausesOrdering(ABC):
     """Causal delivery of messages that list their causes. A subclass says which causes a message names.
 
     Invariant: each waiting message is filed in `_waiting` under exactly one cause that is not delivered.
@@ -240,7 +240,7 @@ class Listed(ABC):
         return {"waiting": len(self._waiting), "here": len(self._here)}
 
 
-class ChangedVector(Listed):
+class ChangedVector(ListedCausesOrdering):
     """Vector clocks with Birman's compression: a message carries the entries changed since its source's last one."""
 
     __slots__ = ("_changed",)
@@ -262,7 +262,7 @@ class ChangedVector(Listed):
         return super().words() + 2 * len(self._changed)
 
 
-class DirectBarrier(Listed):
+class DirectBarrier(ListedCausesOrdering):
     """Causal barriers: a message carries its direct dependencies."""
 
     __slots__ = ("_barrier",)

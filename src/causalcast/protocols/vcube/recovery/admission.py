@@ -125,7 +125,7 @@ class Admission:
 
     names: int
     founders: Founders
-    rival: ProcessId | None = None
+    contender: ProcessId | None = None
     """While this process counts its partition, the peer that last seemed to win the split brain."""
     census_round: int = 0
     """The round, from 1, of this process's count of its partition in a split brain, or 0 if it is not counting."""
@@ -180,25 +180,25 @@ class Admission:
         self.note_lead(theirs.sender)
         return Ruling.WON if theirs.census_round > CENSUS_ROUNDS else Ruling.AHEAD
 
-    def judge_refusal(self, stranger: ProcessId, hears: int) -> Ruling:
+    def judge_refusal(self, refuser: ProcessId, hears: int) -> Ruling:
         """Decide on another group's claim that this process is evicted, without knowing that group's size."""
         if 2 * hears <= self.names:
-            return self._fall_behind(stranger)
-        self.note_lead(stranger)
+            return self._fall_behind(refuser)
+        self.note_lead(refuser)
         return Ruling.AHEAD
 
     def _fall_behind(self, peer: ProcessId) -> Ruling:
-        self.note_rival(peer)
+        self.note_contender(peer)
         return Ruling.LOST if self.census_round > CENSUS_ROUNDS else Ruling.BEHIND
 
-    def note_rival(self, peer: ProcessId) -> None:
+    def note_contender(self, peer: ProcessId) -> None:
         """Start counting the reachable members, unless already doing so, because `peer` seems to win a split brain."""
-        self.rival = peer
+        self.contender = peer
         self.census_round = self.census_round or 1
 
     def note_lead(self, peer: ProcessId) -> None:
         """Stop counting the reachable members if `peer` caused the count, since it no longer wins the split brain."""
-        if peer == self.rival:
+        if peer == self.contender:
             self._end_census()
 
     def end_round(self) -> None:
@@ -209,5 +209,5 @@ class Admission:
             self.census_round += 1
 
     def _end_census(self) -> None:
-        self.rival = None
+        self.contender = None
         self.census_round = 0

@@ -151,7 +151,7 @@ class CatchUp:
         lost = dict(zip(aware.lost[::2], aware.lost[1::2], strict=True))
         if peer in topic.repair.asked or peer in topic.repair.due:
             if topic.repair.is_narrow and _may_lack_more(topic, aware):
-                self._pubsub.repairer.doubt(topic)
+                self._pubsub.repairer.ask_all_members(topic)
                 # Treat `peer` as the first to answer, so that all members are asked before anything is skipped.
                 topic.repair.first = peer
             self._pubsub.repairer.ask_for_missed(topic, topic.repair.answered(peer, lost, self._membership.correct))
@@ -198,7 +198,7 @@ class CatchUp:
         is_new = publication.counter > topic.last[keys.column]
         self._pubsub.record_publication(topic, publication, keys)
         if is_new:
-            self._pubsub.repairer.found(topic, keys.column)
+            self._pubsub.repairer.note_arrival(topic, keys.column)
 
     def _lost(self, topic: PubSubTopic) -> list[tuple[int, int]]:
         """The missing publications that may be lost, because their publishers are suspected and have not answered."""
@@ -226,7 +226,7 @@ class CatchUp:
             if nobody_has_it and all(suspected >> origin & 1 for origin in origins):
                 gone.extend(each for each in topic.set_aside(column, counter, columns) if each in topic.waiting)
                 if self._pubsub.repairer.is_on:
-                    self._pubsub.repairer.doubt(topic)
+                    self._pubsub.repairer.ask_all_members(topic)
 
     def _skip_reported(self, topic: PubSubTopic, lost: dict[int, int]) -> None:
         """Skip what a member has reported as lost, for all publishers at once."""

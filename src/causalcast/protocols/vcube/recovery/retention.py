@@ -61,7 +61,7 @@ class Retention:
                 self._pubsub.table.free(topic)
         for topic in due:
             if topic.name in self._pubsub.table.topics:
-                agenda.plan(topic, self._next_look(topic))
+                agenda.plan(topic, self._next_due_period(topic))
         retained = agenda.retained_bytes
         self._room = budget - (self._shrink(budget) if retained > budget or agenda.changed else retained)
 
@@ -74,7 +74,7 @@ class Retention:
             agenda.plan(topic, None)
         return bool(borrowed) or not agenda.is_empty
 
-    def _next_look(self, topic: PubSubTopic) -> int | None:
+    def _next_due_period(self, topic: PubSubTopic) -> int | None:
         """Return the next period whose end may change `topic`, unless another input does before."""
         following = self.period + 1
         if _is_repairing(topic):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.vcube.recovery.repair import PATIENCE_PERIODS
+from causalcast.protocols.vcube.recovery.repair import GAP_WAIT_PERIODS
 from causalcast.protocols.vcube.topic import Stage
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class SpareNames:
         started = self.members & ~spares
         self.members = spares
         if started:
-            self.keeps_all_until = self._pubsub.retention.period + PATIENCE_PERIODS
+            self.keeps_all_until = self._pubsub.retention.period + GAP_WAIT_PERIODS
         for topic in self._pubsub.table.all():
             if unaware := topic.unaware.get(self._membership.slot, 0):
                 if topic.name:

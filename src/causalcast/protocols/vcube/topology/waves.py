@@ -15,9 +15,9 @@ the same wave. A wave ends at a process when nothing is awaited, and leaves no s
 | Printed | Here |
 |---|---|
 | algorithm 4, lines 30 to 33 and 56 to 59: send to the children, and add to acks | `Waves.spread` |
-| algorithm 4, lines 48 to 55: a leaf acknowledges | `Waves.spread`, `Crew.served` |
+| algorithm 4, lines 48 to 55: a leaf acknowledges | `Waves.spread`, `WaveOwner.served` |
 | algorithm 4, lines 60 to 67: count an ACK, and send it up after the last | `Waves.settle`, `Waves._check` |
-| algorithm 4, line 34: the source waits for all | `Crew.ended` |
+| algorithm 4, line 34: the source waits for all | `WaveOwner.ended` |
 | acks | `Waves.active`, with a set of clusters where the print counts children |
 """
 
@@ -154,7 +154,7 @@ class SentTally:
         return SentTally, ()
 
 
-class Crew(Protocol):
+class WaveOwner(Protocol):
     """The callbacks that `Waves` needs from its owner: the recipients of a broadcast, and what to do at its end."""
 
     def audience(self, wave: Wave) -> int:
@@ -182,7 +182,7 @@ class Waves:
 
     __slots__ = ("_by_topic", "_crew", "_fans", "_membership", "_port", "_slot", "active", "sent")
 
-    def __init__(self, port: Port, membership: VCube, crew: Crew) -> None:
+    def __init__(self, port: Port, membership: VCube, crew: WaveOwner) -> None:
         self._slot = membership.slot
         self._port = port
         self._membership = membership

@@ -1,8 +1,8 @@
 """Flow control over durable links has two bounds: each link's resend buffer, and the number of unstable messages.
 
 The host adds a link to `full` when a push reaches the link's bound, calls `spend` after each broadcast, and calls
-`relieve` and `forget_drained` after each input while a link is full. The allowance never exceeds the true send window,
-so `has_room` needs to count only when the allowance is used up.
+`drop_failed_links` and `forget_drained` after each input while a link is full. The allowance never exceeds the true
+send window, so `has_room` needs to count only when the allowance is used up.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class DurableFlow(FlowControl):
         if self.full or self.allowance <= 0:
             self.on_no_room()
 
-    def relieve(self) -> None:
+    def drop_failed_links(self) -> None:
         """Stop blocking broadcasts on full links to failed peers. By default, every full link keeps blocking them."""
 
     def forget_drained(self) -> None:

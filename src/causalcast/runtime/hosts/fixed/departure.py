@@ -47,7 +47,7 @@ class FixedDeparture(Departure):
 
     async def finish(self) -> None:
         host = self._host
-        if (rumours := self._liveness.rumours) is not None:
-            rumours.look()
+        if (gossip := self._liveness.gossip) is not None:
+            gossip.poll()
         while self.leaves and not host.membership.is_evicted and not self.settled:
             await host.change()

@@ -1,7 +1,7 @@
 """The flow control of a fixed group stops waiting for a silent member once that member's resend buffer is full.
 
-The host calls `relieve` after each input while a link is full. A member that is reachable, or that has never started,
-blocks the senders instead, so it loses nothing.
+The host calls `drop_failed_links` after each input while a link is full. A member that is reachable, or that has never
+started, blocks the senders instead, so it loses nothing.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ class FixedFlow(DurableFlow):
         if self.full:
             self._host.after_input(None)
 
-    def relieve(self) -> None:
+    def drop_failed_links(self) -> None:
         while self.full and (link := self._full_link_of_suspect()) and self._liveness.knows_who_is_there():
             self.full.discard(link)
             self._host.log(logging.WARNING, f"evicts {link.peer}, which is silent: too much data is queued for it")
-            self._give_up(link.peer)
+            self._evict(link.peer)
 
     def _full_link_of_suspect(self) -> DurableLink | None:
         return next((link for link in self.full if link.full and self._liveness.is_bypassed(link)), None)
 
-    def _give_up(self, peer: ProcessId) -> None:
-        self._liveness.give_up(peer)
+    def _evict(self, peer: ProcessId) -> None:
+        self._liveness.evict(peer)

@@ -12,8 +12,8 @@ from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.fixed.departure import FixedDeparture
 from causalcast.runtime.hosts.fixed.flow import FixedFlow
 from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
+from causalcast.runtime.hosts.fixed.liveness_gossip import with_liveness_gossip
 from causalcast.runtime.hosts.fixed.membership import FixedMembership
-from causalcast.runtime.hosts.fixed.rumours import with_rumours
 from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.journal.inputs import AnyInput, SuffixDrawn
 from causalcast.runtime.links.mesh import Mesh
@@ -37,40 +37,40 @@ class FixedHost(DurableHost):
     def __init__(
         self, me: Identity, stack: Stack, settings: Settings, journal: Journal | None = None, *, is_sparse: bool = False
     ) -> None:
-        """With `is_sparse`, a member of a hypercube connects to few others, see `rumours`."""
+        """With `is_sparse`, a member of a hypercube connects to few others, see `liveness_gossip`."""
         self._mesh_type = SparseMesh if is_sparse else Mesh
-        super().__init__(me, with_rumours(stack) if is_sparse else stack, settings, journal)
+        super().__init__(me, with_liveness_gossip(stack) if is_sparse else stack, settings, journal)
         self.membership, self.liveness, self.flow, self.departure = _roles(self)
-        self._rumours = self.liveness.rumours
+        self._liveness_gossip = self.liveness.gossip
 
     def _make_mesh(self, me: Identity) -> Mesh:
         return self._mesh_type(self, me, self.settings.listen, self.settings.peers, self.settings.tls)
 
     def _restore(self, snapshot: bytes) -> int:
         rows = super()._restore(snapshot)
-        if self._rumours is not None:
-            self._rumours.listen()
+        if self._liveness_gossip is not None:
+            self._liveness_gossip.listen()
         return rows
 
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         super().send(destinations, message)
-        if self._rumours is not None:
-            self._rumours.connect_to(destinations)
+        if self._liveness_gossip is not None:
+            self._liveness_gossip.connect_to(destinations)
 
     def met(self, link: DurableLink) -> None:
         super().met(link)
-        if self._rumours is not None:
-            self._rumours.met(link)
+        if self._liveness_gossip is not None:
+            self._liveness_gossip.met(link)
 
     def links_changed(self) -> None:
         super().links_changed()
-        if self._rumours is not None:
-            self._rumours.end_calm()
+        if self._liveness_gossip is not None:
+            self._liveness_gossip.end_calm()
 
     def departed(self, link: DurableLink) -> None:
         super().departed(link)
-        if self._rumours is not None:
-            self._rumours.departed(link)
+        if self._liveness_gossip is not None:
+            self._liveness_gossip.departed(link)
 
 
 class FixedTCBHost(DurableHost):

@@ -15,7 +15,7 @@ from causalcast.protocols.vcube.state import CubeStack
 from causalcast.protocols.vcube.topology.hypercube import everyone
 from causalcast.protocols.vcube.topology.waves import members_of
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
-from causalcast.runtime.hosts.fixed.rumours import Rumours, cube_of
+from causalcast.runtime.hosts.fixed.liveness_gossip import LivenessGossip, cube_of
 from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.hosts.fixed.suspicion import Detector
 from causalcast.runtime.journal.inputs import Suspected, Trusted
@@ -37,7 +37,7 @@ class FixedLiveness(DurableLiveness):
         super().__init__(host)
         self._mesh = mesh
         self.detector = Detector(mesh.heard, mesh.timers)
-        self.rumours = Rumours(host, mesh, self.detector) if isinstance(mesh, SparseMesh) else None
+        self.gossip = LivenessGossip(host, mesh, self.detector) if isinstance(mesh, SparseMesh) else None
         """Floods membership news in a large hypercube, where most peers have no connection. Otherwise `None`."""
         self._unstarted: set[ProcessId] = set()
         """The suspected members that had never connected when they became suspected."""
@@ -45,8 +45,8 @@ class FixedLiveness(DurableLiveness):
     def prepare(self) -> None:
         host = self._host
         silent = self.detector.silent
-        if self.rumours is not None:
-            self.rumours.start()
+        if self.gossip is not None:
+            self.gossip.start()
         if isinstance(host.stack, CubeStack):
             # A recovered process still has its suspicions, and only the detector withdraws them.
             names = host.roster.names
@@ -63,8 +63,8 @@ class FixedLiveness(DurableLiveness):
             await self._mesh.probe_peers()
 
     def stop(self) -> None:
-        if self.rumours is not None:
-            self.rumours.stop()
+        if self.gossip is not None:
+            self.gossip.stop()
         self.detector.stop()
 
     @property
@@ -73,10 +73,10 @@ class FixedLiveness(DurableLiveness):
 
     @property
     def watched(self) -> Collection[ProcessId]:
-        if self.rumours is None:
+        if self.gossip is None:
             return super().watched
         # A peer that was announced as silent must be announced as back, even if its new connection has ended again.
-        return {*self.rumours.peers_in_use(), *map(member_name, self.peers.announced)}
+        return {*self.gossip.peers_in_use(), *map(member_name, self.peers.announced)}
 
     def is_bypassed(self, link: DurableLink) -> bool:
         """Return whether the peer of `link` is no longer waited for, because it was connected and is now silent."""
@@ -88,17 +88,17 @@ class FixedLiveness(DurableLiveness):
 
     def knows_who_is_there(self) -> bool:
         """Return whether this member knows if it is in a minority partition. If not, start probing all members."""
-        return self.rumours is None or self.rumours.has_called_all()
+        return self.gossip is None or self.gossip.has_called_all()
 
-    def give_up(self, peer: ProcessId) -> None:
+    def evict(self, peer: ProcessId) -> None:
         """End the link to a silent peer permanently. If the two reconnect, the member in the minority is evicted."""
-        self._mesh.give_up(peer, in_minority=self._is_in_minority())
+        self._mesh.evict(peer, in_minority=self._is_in_minority())
 
     def _is_in_minority(self) -> bool:
         """Whether more members are silent than reachable. In a tie, the half with the smallest name is the majority."""
         host = self._host
         silent = self.detector.silent
-        if self.rumours is None:
+        if self.gossip is None:
             present = [peer for peer, _ in self._mesh.heard()]
         else:
             present = [peer for peer, link in host.links.items() if link.connected]
@@ -128,5 +128,5 @@ class FixedLiveness(DurableLiveness):
         host.inbox.allow_more_pending(2 * RESEND_FRAMES if stack.relays and self.detector.silent else 0)
         if stack.suspects or stack.relays:
             host.perform(Trusted(peer) if seconds is None else Suspected(peer))
-        if self.rumours is not None:
-            self.rumours.suspicion_changed(peer)
+        if self.gossip is not None:
+            self.gossip.suspicion_changed(peer)

@@ -65,7 +65,7 @@ class SparseMesh(Mesh):
     def _is_wanted(self, link: FixedLink) -> bool:
         return link.unacknowledged > 0 or link.departed or link.peer in self.silent or link.peer in self.neighbours
 
-    def _witnesses(self) -> Sequence[ProcessId]:
+    def _peers_to_probe(self) -> Sequence[ProcessId]:
         return self.neighbours
 
     def states(self) -> tuple[LinkState, ...]:

@@ -43,12 +43,12 @@ class Detector:
     def start(self, changed: Callable[[ProcessId], None]) -> None:
         """Poll now and periodically. `changed` is called for each peer that becomes suspected or trusted again."""
         self._changed = changed
-        self._look()
+        self._poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         loop = asyncio.get_running_loop()
         step = SUSPECT_S / DETECTIONS
-        self._ticking = loop.call_later(step, self._look)
+        self._ticking = loop.call_later(step, self._poll)
         now = loop.time()
         if now - self._last > self._pause + step:
             self._from = now
@@ -69,7 +69,7 @@ class Detector:
         if pause > step and not self.silent and not self._ticking.cancelled():
             self._pause = pause
             self._ticking.cancel()
-            self._ticking = self._timers.call_within(pause, self._look)
+            self._ticking = self._timers.call_within(pause, self._poll)
 
     def suspect(self, peer: ProcessId) -> None:
         """Suspect `peer` at once, without waiting for the timeout."""
@@ -77,7 +77,7 @@ class Detector:
             self.silent[peer] = min(self._last, asyncio.get_running_loop().time())
             self._changed(peer)
 
-    def excuse(self) -> None:
+    def reset_silence(self) -> None:
         """Ignore all peers' silence so far, because this process has been refusing connections."""
         self._from = asyncio.get_running_loop().time()
 

@@ -54,7 +54,7 @@ class LoCaMuDeparture(Departure):
         host = self._host
         return MembershipChanged(left=(host.name,)) if host.membership.left and host.inbox.queue else None
 
-    async def wait_to_be_heard(self) -> None:
+    async def wait_until_safe_to_leave(self) -> None:
         """Wait until a leave is safe: near nodes have answered since the call, and acknowledged all messages so far.
 
         An open connection is no answer, since a network link can die without a reset.
@@ -130,7 +130,7 @@ class LoCaMuDeparture(Departure):
         """
         host = self._host
         link = host.links.get(peer)
-        if link is None or link.departed or peer in host.tree.fellow_leavers:
+        if link is None or link.departed or peer in host.tree.concurrent_leavers:
             return []
         waiting = {each.row for each in map(host.decode, link.unacknowledged_bodies()) if isinstance(each, Copy)}
         return [row for row in host.dissemination.own_rows_sent_to(peer) if row not in waiting]
@@ -156,7 +156,7 @@ class LoCaMuDeparture(Departure):
 
     def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
-        return peer in host.tree.fellow_leavers or peer not in host.tree.view.near
+        return peer in host.tree.concurrent_leavers or peer not in host.tree.view.near
 
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
         # Labels and scopes come only from programs that are not buses, and a bus cannot publish with them.
@@ -179,9 +179,9 @@ class LoCaMuDeparture(Departure):
 
     def is_leave_heard(self, *, has_finished: bool) -> bool:
         host = self._host
-        return host.membership.left and self._is_let_go() and is_handed_over(host.tree, self._confirmers)
+        return host.membership.left and self._is_leave_confirmed() and is_handed_over(host.tree, self._confirmers)
 
-    def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
+    def permanently_unreachable(self, *, only_own: bool) -> dict[ProcessId, Address]:
         host = self._host
         tree = host.tree
         isolation = tree.view.isolation
@@ -195,21 +195,21 @@ class LoCaMuDeparture(Departure):
                 found[name] = Address.parse(where.partition("@")[2])
         return found
 
-    def _is_let_go(self) -> bool:
+    def _is_leave_confirmed(self) -> bool:
         """Return whether a near node has acknowledged this node's leave notice, or no near node needs to get it."""
         host = self._host
         reported = [peer for peer in host.links if host.liveness.has_reported(peer)]
         self._confirmers.update(peer for peer in reported if not host.links[peer].unacknowledged)
         # Two leaving nodes in one partition must not confirm each other's leave. The node with the smaller name, which
         # is the ancestor if one of them is, needs a third node's confirmation.
-        dependants = {peer for peer in host.tree.fellow_leavers if member_name(peer) > member_name(host.name)}
+        dependants = {peer for peer in host.tree.concurrent_leavers if member_name(peer) > member_name(host.name)}
         return bool(self._confirmers - dependants) or dependants.issuperset(reported)
 
     async def finish(self) -> None:
         """Leave unless this node will restart from its journal, and wait until the live nodes have all it has sent."""
         host = self._host
         host.mesh.hurry()
-        while self.leaves and not host.membership.is_evicted and self._is_cut_off():
+        while self.leaves and not host.membership.is_evicted and self._is_isolated():
             await host.change()
         if self.leaves and host.tree.view.phase == "member":
             host.perform(inputs.Left())
@@ -220,12 +220,12 @@ class LoCaMuDeparture(Departure):
         """Return whether this node, which has left, must keep waiting. A closed connection acknowledges nothing."""
         host = self._host
         behind = [peer for peer, link in host.links.items() if link.unacknowledged and link.connected]
-        if self._is_let_go():
+        if self._is_leave_confirmed():
             return any(peer not in host.liveness.silent for peer in behind)
         dissemination = host.dissemination
         return bool(behind) or not dissemination.have_reported(host.tree.view.near, dissemination.own_counts())
 
-    def _is_cut_off(self) -> bool:
+    def _is_isolated(self) -> bool:
         """Whether leaving now would lose messages of this node: no near node is known to have them or can get them."""
         host = self._host
         near = host.tree.view.near
@@ -235,7 +235,7 @@ class LoCaMuDeparture(Departure):
         return not any(map(host.mesh.is_connected, near)) and 0 < len(host.dissemination.laggards()) == len(near)
 
     def unfinished(self, links: Sequence[LinkState]) -> str:
-        return "no near node has acknowledged its last messages" if self._is_cut_off() else super().unfinished(links)
+        return "no near node has acknowledged its last messages" if self._is_isolated() else super().unfinished(links)
 
     def keep_receipts(self, peer: ProcessId) -> None:
         """Remember what `peer` has acknowledged, before the protocol forgets that node."""

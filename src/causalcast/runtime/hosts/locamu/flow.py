@@ -32,7 +32,7 @@ class LoCaMuFlow(DurableFlow):
 
     _host: LoCaMuHost
 
-    def relieve(self) -> None:
+    def drop_failed_links(self) -> None:
         host = self._host
         self.full = {full for full in self.full if full.peer in host.links and not host.liveness.is_stuck(full.peer)}
         if self.full:

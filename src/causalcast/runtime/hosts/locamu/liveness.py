@@ -36,7 +36,7 @@ class LoCaMuLiveness(DurableLiveness):
         """For each near node, how many frames it has acknowledged, and when that number last grew."""
         self.silent: dict[ProcessId, float] = {}
         """The near nodes that are suspected, each with the seconds for which it has been silent."""
-        self._sound: set[ProcessId] | None = None
+        self._healthy: set[ProcessId] | None = None
         """The near nodes at the last full poll, if it found all of them healthy and none missing; otherwise `None`."""
 
     def not_answering(self, peers: Sequence[ProcessId]) -> list[ProcessId]:
@@ -60,18 +60,18 @@ class LoCaMuLiveness(DurableLiveness):
         link = self._host.dissemination.log.links.get(peer)
         return link is not None and link.told is not None
 
-    def _is_still_sound(self, now: float) -> bool:
+    def _is_still_healthy(self, now: float) -> bool:
         """Return whether all near nodes are still healthy, checking only the links used since the last poll."""
         host = self._host
         mesh = host.mesh
         view = host.tree.view
-        if self._sound != view.near.keys() or view.phase != "member" or view.suspects:
+        if self._healthy != view.near.keys() or view.phase != "member" or view.suspects:
             return False
         links = host.links
         unused = mesh.unused
         used = [peer for peer in view.near if links.get(peer) not in unused]
         return all(
-            mesh.is_connected(peer) and now - mesh.heard(peer) <= mesh.patience_s and not links[peer].full
+            mesh.is_connected(peer) and now - mesh.heard(peer) <= mesh.answer_timeout_s and not links[peer].full
             for peer in used
         )
 
@@ -86,7 +86,7 @@ class LoCaMuLiveness(DurableLiveness):
         self.silent = {}
         for peer in [*view.near]:
             silence = now - self.down_since.get(peer, mesh.heard(peer))
-            if silence > (UNCONNECTED_S if peer in self.down_since else mesh.patience_s):
+            if silence > (UNCONNECTED_S if peer in self.down_since else mesh.answer_timeout_s):
                 self.silent[peer] = silence
             if (peer in self.silent) != (peer in before):
                 host.log(
@@ -103,11 +103,11 @@ class LoCaMuLiveness(DurableLiveness):
             self.announce_suspicions()
         host.dissemination.sheds_own = host.unattended.applies
         if host.membership.lifecycle.begun:  # a node that still asks to join has no ancestors to miss
-            host.search.look()
+            host.search.poll()
         is_sound = (
             host.has_begun and host.membership.is_member and not (self.down_since or self.silent or host.search.waiting)
         )
-        self._sound = set(view.near) if is_sound else None
+        self._healthy = set(view.near) if is_sound else None
 
     def _note_progress(self, now: float) -> None:
         host = self._host
@@ -126,7 +126,7 @@ class LoCaMuLiveness(DurableLiveness):
         """Return whether `peer` is suspected, or has acknowledged no pending frame within the suspicion timeout."""
         host = self._host
         now = host.loop.time()
-        return peer in self.silent or now - self._moved.get(peer, (0, now))[1] > host.mesh.patience_s
+        return peer in self.silent or now - self._moved.get(peer, (0, now))[1] > host.mesh.answer_timeout_s
 
     @property
     def suspects(self) -> dict[ProcessId, float]:
@@ -147,6 +147,6 @@ class LoCaMuLiveness(DurableLiveness):
     def review(self) -> None:
         """Update which near nodes are suspected, and which are routed around."""
         now = asyncio.get_running_loop().time()
-        if not self._is_still_sound(now):
+        if not self._is_still_healthy(now):
             self._look_at_all(now)
         self._note_progress(now)

@@ -87,7 +87,7 @@ class LoCaMuMembership(DurableMembership):
         return self.is_member and bool(parent(tree.view.path)) and reaches_none and host.unattended.applies
 
     @property
-    def must_join_anew(self) -> bool:
+    def must_rejoin(self) -> bool:
         """Whether the node of the journal has left, was evicted, or was never admitted.
 
         A root that has had children is excepted: if they have another root by now, it would bootstrap a second tree.
@@ -102,7 +102,7 @@ class LoCaMuMembership(DurableMembership):
         host = self._host
         if host.storage.recorder is not None and host.tree.view.phase == "gone":
             raise JournalError(
-                f"{host.name} of {host.storage.recorder.journal.path} is out of its tree; {self._way_back}"
+                f"{host.name} of {host.storage.recorder.journal.path} is out of its tree; {self._rejoin_advice}"
             )
         if joins and parent(host.name) and not self._contacts:
             raise JoinError(f"{host.name} is not a root: give the address of its parent {parent(host.name)} to join")
@@ -123,7 +123,7 @@ class LoCaMuMembership(DurableMembership):
                 host.perform(inputs.AskedToJoin(contact, takes_state=False))
             host.mesh.closed_because = None
         if not self.lifecycle.begun:
-            host.perform(inputs.Founded())
+            host.perform(inputs.Bootstrapped())
         await self._wait_until_in()
         self._first_near = frozenset(host.tree.view.near)
         host.unattended.start()
@@ -288,8 +288,8 @@ class LoCaMuMembership(DurableMembership):
         return self._host.tree.view.phase != "joining"
 
     @property
-    def has_namesake(self) -> bool:
-        return bool(self._host.namesakes.conflict)
+    def has_duplicate_name(self) -> bool:
+        return bool(self._host.duplicate_names.conflict)
 
     def awaited_entry(self) -> str:
         """Return what the start of this node waits for. Empty once it is in its tree."""
@@ -309,14 +309,14 @@ class LoCaMuMembership(DurableMembership):
 
     def _remove(self, identity: ProcessId) -> None:
         host = self._host
-        may_be_cut_off = identity in host.liveness.silent and host.unattended.applies
+        may_be_isolated = identity in host.liveness.silent and host.unattended.applies
         host.perform(inputs.Suspected(identity))
-        if may_be_cut_off and identity in self.ending_links:
+        if may_be_isolated and identity in self.ending_links:
             # The evicted node may be in the larger partition. A queued eviction notice would evict it when the
             # partition heals, whereas a refused connection lets it decide which partition wins.
             if (connection := host.mesh.connection(identity)) is not None:
                 connection.drop(LinkError(f"{identity} is silent, and was evicted"))
-            host.perform(inputs.LetGo(identity, self.ending_links[identity]))
+            host.perform(inputs.LinkDropped(identity, self.ending_links[identity]))
 
     def eviction(self) -> EvictedError:
         host = self._host
@@ -324,7 +324,7 @@ class LoCaMuMembership(DurableMembership):
         if count := host.departure.sent_count:
             why += f"; the tree may lack any of its {count:,} messages"
         return EvictedError(
-            f"{host.name!r} is out of the tree {host.group!r}: {why}; {self._way_back}", host.departure.losses()
+            f"{host.name!r} is out of the tree {host.group!r}: {why}; {self._rejoin_advice}", host.departure.losses()
         )
 
     def advise_if_outdated(self, advice: str) -> None:
@@ -332,13 +332,13 @@ class LoCaMuMembership(DurableMembership):
         self._advice_if_outdated = advice
 
     @property
-    def _way_back(self) -> str:
+    def _rejoin_advice(self) -> str:
         host = self._host
         if self._advice_if_outdated and host.tree.view.phase != "gone":
             return self._advice_if_outdated
         step = (
             "start it again"
-            if host.storage.recorder is None or self.must_join_anew
+            if host.storage.recorder is None or self.must_rejoin
             else "remove its journal and start it again"
         )
         is_enough = self._contacts or host.older.is_alone
@@ -427,10 +427,10 @@ class LoCaMuMembership(DurableMembership):
         self.ending = reason
         self._host.tree.strand()
 
-    def let_go(self, peer: ProcessId, code: int) -> None:
-        """Apply the journal input `LetGo`: end the link to `peer`, with `code` as the reason."""
+    def drop_link(self, peer: ProcessId, code: int) -> None:
+        """Apply the journal input `LinkDropped`: end the link to `peer`, with `code` as the reason."""
         del self.ending_links[peer]
-        self._host.mesh.let_go(peer, code)
+        self._host.mesh.drop_link(peer, code)
 
     def restore(self, state: DynamicHostState) -> None:
         """Restore the node's lifecycle and its closing links from a journal snapshot."""

@@ -19,7 +19,7 @@ class TunnelEnds(msgspec.Struct, frozen=True):
 
 
 class TreeSide(NamedTuple):
-    """A node's view of its own tree's strength, which `protocols.giving_way` uses to resolve a split brain."""
+    """A node's view of its own tree's strength, which `protocols.split_brain` uses to resolve a split brain."""
 
     has_journal: bool
     running: int
@@ -37,7 +37,7 @@ class Locate(msgspec.Struct, frozen=True):
     side: TreeSide | None = None
     """The strength of the sender's tree. It is set only in a query to a `join` address, see `older_tree`."""
     running: tuple[tuple[str, int], ...] = ()
-    """Some of the near nodes that the sender reaches, with incarnations; see `namesakes`."""
+    """Some of the near nodes that the sender reaches, with incarnations; see `duplicate_names`."""
 
 
 class Whereabouts(msgspec.Struct, frozen=True):

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from causalcast.model import ProcessId
 
-NAMED_AFTER_S: Final = 10.0
+REPORTED_AFTER_S: Final = 10.0
 """A neighbour is reported as a bottleneck once its link has paused the senders for this many seconds in total."""
 FORGOTTEN_AFTER_S: Final = 30.0
 """A neighbour stops counting as a bottleneck once its link has caused no pause for this many seconds."""
@@ -44,11 +44,11 @@ class BottleneckReport:
         """Record that senders were paused for `seconds`, during which the link to `peer` carried `carried_bytes`."""
         self._pauses = self._recent()
         pauses = self._pauses.setdefault(peer, _Pauses())
-        was_named = pauses.seconds >= NAMED_AFTER_S
+        was_named = pauses.seconds >= REPORTED_AFTER_S
         pauses.seconds += seconds
         pauses.carried_bytes += carried_bytes
         pauses.last_at = time.monotonic()
-        if pauses.seconds >= NAMED_AFTER_S and not was_named:
+        if pauses.seconds >= REPORTED_AFTER_S and not was_named:
             self._log(
                 logging.WARNING,
                 f"its link to {peer} carries {pauses.rate:,} bytes a second, and paces the group's bulk senders; send "
@@ -57,7 +57,7 @@ class BottleneckReport:
 
     def rates(self) -> dict[ProcessId, int]:
         """Return the neighbours that are bottlenecks, each with its link's mean bytes a second during the pauses."""
-        return {peer: each.rate for peer, each in self._recent().items() if each.seconds >= NAMED_AFTER_S}
+        return {peer: each.rate for peer, each in self._recent().items() if each.seconds >= REPORTED_AFTER_S}
 
     def _recent(self) -> dict[ProcessId, _Pauses]:
         now = time.monotonic()

@@ -79,7 +79,7 @@ class CongestionControl:
         self._serial = 0
         self._paused_until = 0.0
         self._refilled_at = 0.0
-        self._looking: asyncio.TimerHandle | None = None
+        self._polling: asyncio.TimerHandle | None = None
         self._resuming: asyncio.TimerHandle | None = None
 
     def spend(self, size: int) -> None:
@@ -88,7 +88,7 @@ class CongestionControl:
 
     def stop(self) -> None:
         """Cancel the timers that poll the backlogs and end the current pause."""
-        for timer in (self._looking, self._resuming):
+        for timer in (self._polling, self._resuming):
             if timer is not None:
                 timer.cancel()
 
@@ -102,7 +102,7 @@ class CongestionControl:
         now = self._loop.time()
         credit_s = -2 * LAG_S if self._sessions.watch.has_lagged(session) else LAG_S
         self._backlogs[session] = _LinkBacklog(now, now + credit_s, now)
-        if self._looking is None or self._looking.when() > now + PAUSE_LEAST_S:
+        if self._polling is None or self._polling.when() > now + PAUSE_LEAST_S:
             self._look_after(PAUSE_LEAST_S)
 
     def advanced(self, peer: ProcessId, size: int) -> None:
@@ -112,13 +112,13 @@ class CongestionControl:
             self._backlogs[session].paid_until += size / HEALTHY_BYTES_PER_S
 
     def _look_after(self, seconds: float) -> None:
-        if self._looking is not None:
-            self._looking.cancel()
-        self._looking = self._loop.call_later(seconds, self._look)
+        if self._polling is not None:
+            self._polling.cancel()
+        self._polling = self._loop.call_later(seconds, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Update each backlogged link's credit, and begin or renew a pause of the senders if any link has credit."""
-        self._looking = None
+        self._polling = None
         now = self._loop.time()
         self._backlogs = {session: each for session, each in self._backlogs.items() if self._has_backlog(session)}
         paced = {session for session, each in self._backlogs.items() if self._settle(session, each, now)}

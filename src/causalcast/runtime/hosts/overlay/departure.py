@@ -65,7 +65,7 @@ class OverlayDeparture(Departure):
                     return False
         return True
 
-    def serves_latecomer(self, *, was_running: bool) -> bool:
+    def delivers_to_late_peer(self, *, was_running: bool) -> bool:
         host = self._host
         return was_running and host.own_messages.written >= host.own_messages.sent
 

@@ -129,7 +129,7 @@ class OverlayMembership(Membership):
             host.overlay.meet(peer)
             host.after_input()
 
-    def found(self) -> None:
+    def force_bootstrap(self) -> None:
         self._host.bootstrap.force()
 
     @property
@@ -146,14 +146,14 @@ class OverlayMembership(Membership):
         return evicted_s(
             host.mesh.missing.seconds(peer),
             is_expected_back=settings.knows_peers,
-            is_full=host.own_messages.has_given_up,
+            is_full=host.own_messages.has_overflowed,
             grace_s=settings.grace_period,
         )
 
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.mesh.book.address(peer)
 
-    def leave_out(self, message: Outdated) -> None:
+    def suppress_outdated(self, message: Outdated) -> None:
         """Suppress the messages that `message` marks as older than a restart, or forward it to the member concerned."""
         host = self._host
         session = host.mesh.session_with(message.member)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from causalcast.runtime.hosts.overlay.saved_state import SavedState, open_saved_state
 from causalcast.runtime.hosts.storage import Storage
-from causalcast.runtime.limits import GOODBYE_S
+from causalcast.runtime.limits import LAST_FRAMES_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,4 +56,4 @@ class OverlayStorage(Storage):
     async def close(self, end: float) -> None:
         """Save the rows and close the file, if possible before `time.monotonic` reaches `end`."""
         if self._saved is not None:
-            await self._saved.close(max(end - time.monotonic(), GOODBYE_S))
+            await self._saved.close(max(end - time.monotonic(), LAST_FRAMES_S))

@@ -1,8 +1,8 @@
 """The departure role decides whether this member may leave or close without losing a message.
 
-`Group.leave` calls `prepare_leave`, which only waits, and then `end_for_good`. `Group.close` calls `finish` before the
-host closes its links. `Bus.flush` and `Bus.close` call `wait_until_acknowledged`. After an eviction, `loss_test` tells
-a bus which messages its new group may lack.
+`Group.leave` calls `prepare_leave`, which only waits, and then `leave_on_close`. `Group.close` calls `finish` before
+the host closes its links. `Bus.flush` and `Bus.close` call `wait_until_acknowledged`. After an eviction, `loss_test`
+tells a bus which messages its new group may lack.
 
 Only an acknowledgement counts as evidence that a message has arrived. A timeout or a closed connection never does.
 """
@@ -55,9 +55,9 @@ class Departure(ABC):
     async def prepare_leave(self, seconds: float) -> None:
         """Return once a leave would lose no message. Raises `TimeoutError` after `seconds`."""
         async with asyncio.timeout(seconds):
-            await self.wait_to_be_heard()
+            await self.wait_until_safe_to_leave()
 
-    async def wait_to_be_heard(self) -> None:
+    async def wait_until_safe_to_leave(self) -> None:
         """Wait until another member has all of this member's messages, and would learn of a leave. No state changes."""
         return
 
@@ -70,7 +70,7 @@ class Departure(ABC):
         """Wait until another member has acknowledged the messages so far, and return true.
 
         Return false once this member is evicted, or `is_futile()`. A closed connection is no acknowledgement. Unlike
-        `wait_to_be_heard`, this method needs no fresh reply if the messages were acknowledged earlier.
+        `wait_until_safe_to_leave`, this method needs no fresh reply if the messages were acknowledged earlier.
         """
         await poll_until(lambda: not self.has_unacknowledged or self._host.membership.is_evicted or is_futile())
         return not self.has_unacknowledged
@@ -80,7 +80,7 @@ class Departure(ABC):
         """The current members to which this member may send the messages that nobody has acknowledged."""
         return self._host.membership.counted
 
-    def serves_latecomer(self, *, was_running: bool) -> bool:
+    def delivers_to_late_peer(self, *, was_running: bool) -> bool:
         """Return whether a peer that connected late will receive what was published while this member was alone.
 
         `was_running` says whether that peer's process was running at the time. A process that started later drops those
@@ -121,7 +121,7 @@ class Departure(ABC):
         """
         return has_finished
 
-    def unreachable_for_good(self, *, only_own: bool) -> dict[ProcessId, Address]:
+    def permanently_unreachable(self, *, only_own: bool) -> dict[ProcessId, Address]:
         """Return the former members that lack a message which this member has sent or consumed, and can never get it.
 
         They were still members when the last path to them was lost, and may have stopped since.
@@ -132,7 +132,7 @@ class Departure(ABC):
         """Return a sentence to append to the error of a refused leave, with its separator, or nothing."""
         return ""
 
-    def end_for_good(self) -> None:
+    def leave_on_close(self) -> None:
         """Have `close` tell the others that this member will not come back, unless it has failed."""
         self.leaves = self._host.failure is None
 

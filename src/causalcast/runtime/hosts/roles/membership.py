@@ -46,7 +46,7 @@ class Membership(ABC):
         return self.left
 
     @property
-    def must_join_anew(self) -> bool:
+    def must_rejoin(self) -> bool:
         """Whether the journal's member has left or been evicted, so that it must rejoin with a new journal."""
         return False
 
@@ -76,12 +76,12 @@ class Membership(ABC):
         """Evict another member. The subclass of each protocol that supports eviction overrides this method."""
         raise refusal(self._host.stack, "evict", f"evict({identity!r})")
 
-    def found(self) -> None:
+    def force_bootstrap(self) -> None:
         """Bootstrap the group without the addresses that do not answer, see `Group.found`."""
         raise RuntimeError(f"{self._host.name} is not waiting for a group: there is nothing to bootstrap")
 
     @property
-    def has_namesake(self) -> bool:
+    def has_duplicate_name(self) -> bool:
         """Whether another group has recently answered that it has a running member with this member's name."""
         return False
 
@@ -135,7 +135,7 @@ class Membership(ABC):
         A bus member that rejoins after an eviction is exempt, since its subscribers get a gap anyway.
         """
         host = self._host
-        is_new_bus = host.settings.policy.starts_without_absentees and host.settings.way_back is None
+        is_new_bus = host.settings.policy.skips_unreachable and host.settings.rejoin_hints is None
         if is_new_bus and (mismatch := host.mesh.mismatches.first):
             raise JoinError(
                 f"{host.name} cannot join the group: {mismatch}; to change that setting, stop all members first"

@@ -8,7 +8,7 @@
 | | `bootstrap`, `contact_line` | bootstrap a group, or join one |
 | | `admission`, `transfer` | are the contact's side of a join, and send the state |
 | | `seed_lines` | opens the connections over which a restarted seed joins |
-| | `fork_detector`, `rivals` | compare histories, and resolve a split brain |
+| | `fork_detector`, `split_brain` | compare histories, and resolve a split brain |
 | | `rejoin` | finds the member from which an evicted one copies the state |
 | `liveness` | `reachability` | finds out whether and how a peer can be reached |
 | `flow` | | decides whom a sender waits for |

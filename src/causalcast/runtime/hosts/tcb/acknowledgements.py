@@ -47,7 +47,7 @@ class TCBAcknowledgements:
 
     def change(self, tag: Tag) -> Awaitable[None]:
         # Schedule an early tick, which repeats the acknowledgement request if it was lost.
-        self._host.reachability.look_soon()
+        self._host.reachability.poll_soon()
         return self.waiters.add(tag.origin, tag.counter)
 
     def disks(self, tag: Tag | None) -> frozenset[str]:

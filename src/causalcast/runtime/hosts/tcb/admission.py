@@ -187,8 +187,8 @@ class Admission:
             await rpc.until(lambda: not rpc.unacknowledged)
             kept_for = 0.0 if fetch.part == "rest" else COPY_S
         except LinkError as error:
-            has_given_up = isinstance(error, PeerClosedError) and error.code != EARLY
-            kept_for = 0.0 if has_given_up else 2 * RESUME_S
+            has_withdrawn = isinstance(error, PeerClosedError) and error.code != EARLY
+            kept_for = 0.0 if has_withdrawn else 2 * RESUME_S
         finally:
             if transfer.carrier is rpc:
                 transfer.carrier = None
@@ -244,18 +244,18 @@ class Admission:
         present = protocol.present()
         # A member asks under its identity, which may have a suffix.
         plain = member_name(name) if question.member else name
-        namesakes = [
+        same_named = [
             each
             for each in present
             if _holds(each, plain) and mesh.book.incarnation(each) != hello.incarnation and protocol.accepts(each)
         ]
-        silences = [self._last_heard.quiet_s(each) for each in namesakes if mesh.is_connected(each)]
+        silences = [self._last_heard.quiet_s(each) for each in same_named if mesh.is_connected(each)]
         if _holds(me.name, plain):
             silences.append(0.0)
         if question.claim:
-            self._grant_claim(question, namesakes, is_in_use=bool(silences))
-        is_rival = question.member and hello.roster != me.roster
-        if not is_rival:
+            self._grant_claim(question, same_named, is_in_use=bool(silences))
+        is_other_group = question.member and hello.roster != me.roster
+        if not is_other_group:
             mesh.called_by(rpc)
         known = (me.name, *protocol.known, *mesh.gone, *(entry.name for entry in mesh.book.all()))
         is_unknown_member = question.member and rpc.peer not in (me.name, *present)
@@ -277,11 +277,11 @@ class Admission:
             progress=self._taken,
             gone=host.membership.former_members() if question.claim or is_unknown_member else {},
             members=host.membership.members if is_unknown_member else (),
-            standing=self._forks.rivals.standing() if question.member else None,
+            standing=self._forks.split_brain.standing() if question.member else None,
             silence=host.reachability.total_silence() if question.claim else {},
         )
 
-    def _grant_claim(self, question: Question, namesakes: list[ProcessId], *, is_in_use: bool) -> None:
+    def _grant_claim(self, question: Question, same_named: list[ProcessId], *, is_in_use: bool) -> None:
         """Evict the earlier holders of a joiner's name. Raises `LinkError` if one is connected.
 
         No vote is needed: a name is unique among running members, so an earlier holder will not come back.
@@ -290,7 +290,7 @@ class Admission:
         name = question.name
         if is_in_use:
             raise LinkError(f"the name {name!r} is another member's")
-        for each in namesakes:
+        for each in same_named:
             host.log_news(f"{name} has come back without its state: {each} is evicted")
             host.perform(Suspected(each))
 

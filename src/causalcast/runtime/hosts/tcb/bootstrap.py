@@ -1,9 +1,9 @@
 """This module makes a process without a usable journal a member of TCB: it bootstraps a group, or joins one.
 
 The membership role calls `enter` once. The process repeatedly asks every address that it was given. If a member
-answers, the process joins there. Otherwise the `peers` bootstrap the group together, or `protocols.founding` chooses
+answers, the process joins there. Otherwise the `peers` bootstrap the group together, or `protocols.bootstrap` chooses
 the process of a `join` list that bootstraps it. The list may be one DNS name, see `JoinList`. A member that is not on
-the list may call meanwhile, see `rivals`.
+the list may call meanwhile, see `split_brain`.
 
 A join has these steps, each of which may fail and leave the group as it was:
 
@@ -34,11 +34,11 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from causalcast.model import Roster
 from causalcast.model.roster import is_name
-from causalcast.protocols.founding import Seeker, who_founds
-from causalcast.runtime.hosts.settings import WayBack
+from causalcast.protocols.bootstrap import Seeker, who_bootstraps
+from causalcast.runtime.hosts.settings import RejoinHints
 from causalcast.runtime.hosts.tcb.contact_line import ContactLines
 from causalcast.runtime.hosts.tcb.transfer import whole_rows
-from causalcast.runtime.journal.inputs import AskedToJoin, Assumed, Founded, SuffixDrawn, WentAhead
+from causalcast.runtime.journal.inputs import AskedToJoin, Assumed, Bootstrapped, JoinedWithoutMajority, SuffixDrawn
 from causalcast.runtime.journal.lifecycle import RejoinState
 from causalcast.runtime.limits import (
     ASK_AGAIN_S,
@@ -77,7 +77,7 @@ class Bootstrap:
     """One attempt to join or bootstrap a group. A new attempt needs a new host, and so a new `Bootstrap`."""
 
     def __init__(self, host: TCBHost, *, asked_before: bool) -> None:
-        self.forced = host.settings.store.founding
+        self.forced = host.settings.store.bootstraps
         """Whether the operator has said to bootstrap the group without the addresses that do not answer."""
         self._asked_before = asked_before
         """Whether an earlier attempt has requested admission, which a member may have granted and not announced."""
@@ -127,9 +127,9 @@ class Bootstrap:
         backoff = Backoff(REDIAL_FIRST_S, ASK_AGAIN_S, jitter=0)
         seekers = set[int]()
         answers: dict[Address, PeerAnswer] = {}
-        starts_without_absentees = self._settings.policy.starts_without_absentees
+        skips_unreachable = self._settings.policy.skips_unreachable
         least_s = SEED_LISTENING_S if self._settings.listening_s is None else self._settings.listening_s
-        winner, former = self._settings.way_back or WayBack()
+        winner, former = self._settings.rejoin_hints or RejoinHints()
         self.waiting = f"an answer from {', '.join(map(str, host.membership.seeds))}" if host.membership.seeds else ""
         while True:
             await host.join_list.look_up(answers)
@@ -141,15 +141,15 @@ class Bootstrap:
             candidates = self._candidates(answers.values())
             listed = any(each.is_me for each in candidates)
             all_are_seeking = all(each.stage == "seeking" for each in answers.values()) and (
-                starts_without_absentees or self.has_heard_seeds(replies)
+                skips_unreachable or self.has_heard_seeds(replies)
             )
-            founding = who_founds(candidates, all_have_answered=all_are_seeking)
-            self.may_found = founding.claims
+            decision = who_bootstraps(candidates, all_have_answered=all_are_seeking)
+            self.may_found = decision.claims
             before = seekers
             seekers = {each.incarnation for each in answers.values() if each.stage == "seeking"}
             if donor and donor not in members:
                 raise self._error(f"the member at {donor} has gone", ContactLostError)
-            if members and self._settings.store.founding:
+            if members and self._settings.store.bootstraps:
                 names = ", ".join(sorted(answer.identity for answer in members.values()))
                 raise JoinError(
                     f"{self._name} was told to bootstrap a new group, but a group runs at {names}: stop that group "
@@ -172,10 +172,10 @@ class Bootstrap:
             elif not replies or (all_are_seeking and listed):
                 has_listened = listening_s >= least_s or not (replies or self._may_be_called)
                 # Two polls that find an identical set of processes prove that at some moment none of them was a member.
-                is_founder = founding.founds and (seekers == before or starts_without_absentees)
+                is_founder = decision.bootstraps and (seekers == before or skips_unreachable)
                 # A bus bootstraps after `JOIN_S` anyway, since the chosen process may not be a bus, and wait forever
                 # for an address.
-                if has_listened and (not replies or is_founder or (starts_without_absentees and listening_s > JOIN_S)):
+                if has_listened and (not replies or is_founder or (skips_unreachable and listening_s > JOIN_S)):
                     has_missed_some = len(answers) < len(replies) or self._has_unreachable_caller
                     host.membership.note_bootstrap(
                         found_nobody=has_missed_some and seekers <= {self._mesh.me.incarnation}
@@ -184,7 +184,7 @@ class Bootstrap:
                         self._mesh.note_unreached(host.membership.seeds, answers)
                     self._found()
                     break
-                self.wait_for(f"no group yet: {founding.founder or self._name} will bootstrap it")
+                self.wait_for(f"no group yet: {decision.founder or self._name} will bootstrap it")
                 if seekers != before or not has_listened:
                     backoff.reset()
             else:
@@ -200,7 +200,7 @@ class Bootstrap:
         return bool(self._settings.listen.port or self._settings.advertise) and not self.forced
 
     @property
-    def _patience_s(self) -> float:
+    def _round_timeout_s(self) -> float:
         """The timeout of one round of queries to all addresses."""
         if self._mesh.listed or self.forced:
             return ASK_S
@@ -217,7 +217,7 @@ class Bootstrap:
                 done, pending = await asyncio.wait(pending, timeout=ASK_AGAIN_S)
                 found = found or any(getattr(task.result(), "stage", "") == "member" for task in done)
                 is_wanted_pending = wanted and tasks[wanted] in pending
-                if (found and not is_wanted_pending) or time.monotonic() - began >= self._patience_s:
+                if (found and not is_wanted_pending) or time.monotonic() - began >= self._round_timeout_s:
                     break
         finally:
             for task in pending:
@@ -230,15 +230,15 @@ class Bootstrap:
 
     async def _members_among_callers(self) -> dict[Address, PeerAnswer]:
         """Return this deployment's members that recently called this process as a seed, and have a usable state."""
-        rivals = self._host.forks.rivals
-        callers = [] if self._settings.store.founding else rivals.take_callers()
+        split_brain = self._host.forks.split_brain
+        callers = [] if self._settings.store.bootstraps else split_brain.take_callers()
         replies = await self.ask_all(callers, None) if callers else {}
         self._has_unreachable_caller |= any(isinstance(reply, LinkError) for reply in replies.values())
         return {
             address: reply
             for address, reply in replies.items()
             if isinstance(reply, PeerAnswer) and reply.stage == "member"
-            if rivals.is_related(reply) and self._fits(reply)
+            if split_brain.is_related(reply) and self._fits(reply)
         }
 
     def _fits(self, member: PeerAnswer) -> bool:
@@ -265,7 +265,7 @@ class Bootstrap:
     def _candidates(self, answers: Iterable[PeerAnswer]) -> list[Seeker]:
         """Return the processes that may bootstrap the group. A rejoining bus member counts even if it is not listed."""
         seekers = [*map(self._seeker, answers)]
-        if self._settings.way_back is not None and not any(each.is_me for each in seekers):
+        if self._settings.rejoin_hints is not None and not any(each.is_me for each in seekers):
             seekers.append(Seeker(self._name, is_me=True, incarnation=self._mesh.me.incarnation))
         return seekers
 
@@ -299,7 +299,7 @@ class Bootstrap:
         founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
         group_id = roster_digest(Roster((self._name, *self._mesh.listed))) if founders else secrets.token_hex(16)
         self._assume(self._name, group_id, founders, {})
-        host.perform(Founded())
+        host.perform(Bootstrapped())
         host.log(logging.INFO, "bootstraps the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
 
     def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
@@ -484,11 +484,11 @@ class Bootstrap:
         Raises `JoinError`, or `LinkError` if the group does not admit this process.
         """
         host = self._host
-        patience_s = self._settings.policy.welcome_s
+        welcome_s = self._settings.policy.welcome_s
         while not await host.until(lambda: host.protocol.is_member or self._has_failed(), ASK_AGAIN_S):
             self.wait_for(f"no welcome yet from {', '.join(sorted(host.protocol.awaited))}")
-            if not await host.until(lambda: not host.protocol.awaits_welcomes, patience_s):
-                host.perform(WentAhead())
+            if not await host.until(lambda: not host.protocol.awaits_welcomes, welcome_s):
+                host.perform(JoinedWithoutMajority())
         self._raise_if_failed()
 
     def _is_admitted(self) -> bool:

@@ -83,7 +83,7 @@ class Deferral:
         """Forget the waiting phantom, if there is one."""
         self._beats_left = 0
 
-    def press(self) -> None:
+    def expedite(self) -> None:
         """Send the deferred phantom, or else the next phantom, after the usual short delay."""
         self._is_pressed = True
         if self._beats_left:
@@ -93,7 +93,7 @@ class Deferral:
     def interrupt(self) -> None:
         """Stop deferring phantoms until a heartbeat finds the membership steady and all peers reachable."""
         self.is_on = False
-        self.press()
+        self.expedite()
 
     def met(self) -> None:
         """Stop deferring phantoms because a peer has connected, whose application may soon call `holders`."""

@@ -21,7 +21,7 @@ from causalcast.runtime.hosts.tcb.handover import wait_for_handover
 from causalcast.runtime.hosts.tcb.stage import MemberStage
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.lifecycle import RejoinState
-from causalcast.runtime.limits import FAREWELL_S, HANDOVER_S, RECEIPT_S
+from causalcast.runtime.limits import HANDOVER_S, LEAVE_LINGER_S, RECEIPT_S
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class TCBDeparture(Departure):
                 host.log(logging.WARNING, f"{len(origins):,} messages that {senders} had sent {fate}")
         host.perform(inputs.Noticed(None, losses))
 
-    async def wait_to_be_heard(self) -> None:
+    async def wait_until_safe_to_leave(self) -> None:
         host = self._host
         await host.reachability.wait_for_listener()
         await wait_for_handover(host, host.forks, host.flow.absent)
@@ -99,7 +99,7 @@ class TCBDeparture(Departure):
             await poll_until(lambda: self.count_acknowledged() >= sent or is_over())
         return self.count_acknowledged() >= sent
 
-    def serves_latecomer(self, *, was_running: bool) -> bool:
+    def delivers_to_late_peer(self, *, was_running: bool) -> bool:
         # The first process to use a name among the `peers` receives all messages, even if it starts late.
         return bool(self._host.settings.peers)
 
@@ -149,7 +149,9 @@ class TCBDeparture(Departure):
             if not host.membership.has_ended:
                 host.perform(inputs.Left(host.flow.absent()))
         links = host.mesh.links.values()
-        await host.until(lambda: host.membership.has_ended or not any(link.incarnation for link in links), FAREWELL_S)
+        await host.until(
+            lambda: host.membership.has_ended or not any(link.incarnation for link in links), LEAVE_LINGER_S
+        )
         while any(self._lacks(link) and (link.connected or self._is_owed(link)) for link in links):
             await host.change()
 
@@ -161,7 +163,7 @@ class TCBDeparture(Departure):
                 host.log(logging.WARNING, f"leaves as the last holder of {topic!r}, whose state is lost")
         unshared = host.protocol.multicast.unshared
         links = host.mesh.links
-        await host.until(lambda: not unshared(), FAREWELL_S)
+        await host.until(lambda: not unshared(), LEAVE_LINGER_S)
         # A recipient whose application consumes nothing still has the payloads that its link has acknowledged.
         while not host.membership.has_ended and any(self._lacks(links[name]) for name in links.keys() & unshared()):
             await host.change()
@@ -224,7 +226,7 @@ class TCBDeparture(Departure):
             if self.leaves:
                 host.storage.record(inputs.Ended())
                 # Also update the state in memory, since a snapshot may still replace the log while the links close.
-                host.membership.lifecycle.close_for_good()
+                host.membership.lifecycle.mark_as_left()
             if host.is_atomic and not host.storage.commit() and host.failure is None:
                 path = host.storage.recorder.journal.path
                 host.log(logging.ERROR, f"closes although {path} cannot be written: any send since it failed is lost")

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.tcb.host import TCBHost
     from causalcast.runtime.links.link import DurableLink
 
-_LOOK_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.1
 """The interval at which a lagging member is polled, to see whether it has become unreachable."""
 _DRAIN_S: Final = 0.5
 """With replicated state: how long a reachable member's link may be full before its messages go to the backlog."""
@@ -115,7 +115,7 @@ class TCBFlow(DurableFlow):
         """Return whether a broadcast may proceed despite the `full` links, by using the backlog for their members."""
         return not self._waits_for_the_slow and all(self._may_park(link.peer) for link in full)
 
-    def outrun(self) -> list[ProcessId]:
+    def members_falling_behind(self) -> list[ProcessId]:
         """Return the reconnected members whose backlog has since grown by `RESEND_BYTES`. This mostly costs O(1)."""
         protocol = self._host.protocol
         if protocol.backlog_bytes < self._backlog_ceiling or not self._waits_for_the_slow:
@@ -137,7 +137,7 @@ class TCBFlow(DurableFlow):
             if not (has_time and self._last_heard.is_heard(name)):
                 self._park(name)
             elif self._soon is None:
-                self._soon = loop.call_later(_LOOK_S, self._look_again)
+                self._soon = loop.call_later(_POLL_INTERVAL_S, self._poll_again)
 
     def tick(self) -> None:
         """Switch unreachable members to the backlog, and note the members that are reachable again."""
@@ -220,7 +220,7 @@ class TCBFlow(DurableFlow):
         # process.
         alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
         is_awaited_founder = (
-            alone and not mesh.book.incarnation(name) and not self._host.settings.policy.starts_without_absentees
+            alone and not mesh.book.incarnation(name) and not self._host.settings.policy.skips_unreachable
         )
         return self._host.membership.is_member and not is_awaited_founder
 
@@ -230,7 +230,7 @@ class TCBFlow(DurableFlow):
             self._returned.pop(name, None)
             self._host.park(name)
 
-    def _look_again(self) -> None:
+    def _poll_again(self) -> None:
         self._soon = None
         self.park_those_behind()
 
@@ -245,7 +245,7 @@ class TCBFlow(DurableFlow):
             # unwritable.
             and not (host.storage.recorder is not None and host.storage.recorder.obstacle and host.is_atomic)
             # A backlog that is at a bound, or cannot be written, must not grow.
-            and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.outrun()))
+            and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.members_falling_behind()))
             and not self.is_declared_full
         )
 
@@ -287,8 +287,8 @@ class TCBFlow(DurableFlow):
             return self.full_backlog()
         if self.full and not self.passes_over(self.full):
             return f"{self.describe(link.peer for link in self.full)} to acknowledge"
-        if outrun := self.outrun():
-            return f"{self.describe(outrun)} to catch up"
+        if members_falling_behind := self.members_falling_behind():
+            return f"{self.describe(members_falling_behind)} to catch up"
         if slow := [name for name, allowed in self.allowances().items() if allowed <= 0]:
             return f"{super().obstacle}: {self.describe(slow)} must consume them"
         return "a joiner to be given the state"

@@ -1,7 +1,7 @@
 """The fork detector asks other processes what they know, and acts where histories or views of the group differ.
 
 It asks two kinds of addresses. At that of a missing member, the member may have moved. At a seed where no member is
-known, there may be an evicted member or another group (see `rivals`). It compares histories (see `tcb.forks`) with
+known, there may be an evicted member or another group (see `split_brain`). It compares histories (see `tcb.forks`) with
 whoever answers there. It compares with every member after a start, when the protocol has seen a sign of a fork, and
 when nothing has become stable for a while although all members are reachable or its own join is among the unstable
 dots.
@@ -30,11 +30,11 @@ from msgspec.structs import replace
 
 from causalcast.model import NotAMemberError
 from causalcast.model.roster import member_name
-from causalcast.protocols.giving_way import RIVAL_S
+from causalcast.protocols.split_brain import SPLIT_BRAIN_S
 from causalcast.protocols.tcb.forks import Findings, ForkVerdict, HistorySummary, verdict
 from causalcast.protocols.wire import UNDECODABLE
-from causalcast.runtime.hosts.tcb.rivals import Rivals
-from causalcast.runtime.journal.inputs import Expelled, Introduced, Ousted, Suspected
+from causalcast.runtime.hosts.tcb.split_brain import SplitBrainResolver
+from causalcast.runtime.journal.inputs import Expelled, Introduced, RemovalNoticed, Suspected
 from causalcast.runtime.limits import (
     DISPUTE_S,
     HANDSHAKE_S,
@@ -45,7 +45,7 @@ from causalcast.runtime.limits import (
     SILENCE_S,
     STANDSTILL_MOST_S,
 )
-from causalcast.runtime.links.rpc import ANSWER, AskRival, Compare, PeerAnswer, Question, Resync
+from causalcast.runtime.links.rpc import ANSWER, Compare, PeerAnswer, ProbeOtherGroup, Question, Resync
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 
@@ -97,7 +97,7 @@ class Dispute(NamedTuple):
     """When a conflict without a winner was first seen. It is `None` if the other member must resync."""
     incarnation: int
     since: float
-    """Since when the divergence has been confirmed for this incarnation, at intervals shorter than `RIVAL_S`."""
+    """Since when the divergence has been confirmed for this incarnation, at intervals shorter than `SPLIT_BRAIN_S`."""
 
 
 class ForkDetector:
@@ -116,12 +116,12 @@ class ForkDetector:
         decided: Callable[[], dict[ProcessId, int]],
         silent: Callable[[], Collection[ProcessId]],
         phantom_wait_s: Callable[[], float],
-        look_soon: Callable[[], None],
+        poll_soon: Callable[[], None],
         offer_line: Callable[[Address], None],
     ) -> None:
         """The callbacks give access to the host. `phantom_wait_s` returns how long a peer may delay its phantom."""
         self._phantom_wait_s = phantom_wait_s
-        self._look_soon = look_soon
+        self._poll_soon = poll_soon
         self._offer_line = offer_line
         self._is_searching = False
         """Whether the last search for missing members and other groups had any address to query."""
@@ -131,7 +131,7 @@ class ForkDetector:
         self._host = host
         self._mesh = host.mesh
         self._silent = silent
-        self.rivals = Rivals(host, holds_a_seed=self._holds_a_seed, ask_seeds=self._ask_seeds)
+        self.split_brain = SplitBrainResolver(host, holds_a_seed=self._holds_a_seed, ask_seeds=self._ask_seeds)
         self._disputes: dict[ProcessId, Dispute] = {}
         self._alarmed: set[ProcessId] = set()
         """The members whose history conflict has lasted `RECHECK_S` and is reported. Most conflicts end sooner."""
@@ -156,7 +156,7 @@ class ForkDetector:
         self._searched = time.monotonic()
         self._moved = self._searched
         """When stability last made progress, or when histories were last compared because it had stalled."""
-        self._patience = SEARCH_S
+        self._search_after_s = SEARCH_S
         self._missing: set[ProcessId] = set()
         """The members that were disconnected at the last search for forks."""
         self._missing_since = self._searched
@@ -170,7 +170,7 @@ class ForkDetector:
     @property
     def conflict(self) -> str:
         """A description of the split brains that only an operator can resolve, or empty if there is none."""
-        return self.rivals.conflict or "; ".join(map(self._describe, sorted(self._alarmed)))
+        return self.split_brain.conflict or "; ".join(map(self._describe, sorted(self._alarmed)))
 
     @property
     def waiting(self) -> str:
@@ -185,7 +185,7 @@ class ForkDetector:
         stands_still = (
             self._standstill is not None and time.monotonic() - self._moved > self._phantom_wait_s() + RECHECK_S
         )
-        return stands_still or bool(self._is_searching or self._disputes or self._unchecked or self.rivals.heard)
+        return stands_still or bool(self._is_searching or self._disputes or self._unchecked or self.split_brain.heard)
 
     def _is_join_unstable(self) -> bool:
         return any(joiner == self._host.name for _, joiner in self._host.protocol.unstable_joins())
@@ -221,13 +221,13 @@ class ForkDetector:
         host = self._host
         address = self._mesh.address_of_caller(rpc)
         if address is not None and question.standing is not None:
-            self.rivals.called_by(address, question.standing)
+            self.split_brain.called_by(address, question.standing)
         if not host.membership.is_member:
             return
         if rpc.hello.roster == self._mesh.me.roster:
             self._evict_predecessors_of(rpc.peer)
         else:
-            self.rivals.met(rpc.peer, address)
+            self.split_brain.met(rpc.peer, address)
 
     def _evict_predecessors_of(self, identity: ProcessId) -> None:
         """Evict silent earlier holders of the name of the running member `identity`, if its join cannot be fetched.
@@ -258,7 +258,7 @@ class ForkDetector:
         """
         protocol = self._host.protocol
         now = time.monotonic()
-        self.rivals.tick()
+        self.split_brain.tick()
         all_heard = all(map(self._mesh.is_connected, unheard.intersection(protocol.present())))
         # Members that never received this member's join do not report evictions to it, so it would wait forever for the
         # unreachable members.
@@ -267,13 +267,13 @@ class ForkDetector:
         if standstill is None or standstill != self._standstill:
             self._standstill = standstill
             self._moved = now
-            self._patience = SEARCH_S
+            self._search_after_s = SEARCH_S
         if protocol.mismatches != self._mismatches:
             self._mismatches = protocol.mismatches
             self.check_all()
-        elif standstill is not None and now - self._moved > self._patience + self._phantom_wait_s():
+        elif standstill is not None and now - self._moved > self._search_after_s + self._phantom_wait_s():
             self._moved = now
-            self._patience = min(2 * self._patience, STANDSTILL_MOST_S)
+            self._search_after_s = min(2 * self._search_after_s, STANDSTILL_MOST_S)
             self._unchecked.update(protocol.present())
             self._search(most=SEARCHED_ADDRESSES)
         elif now - self._searched > (RECHECK_S if self._disputes else SEARCH_S):
@@ -290,7 +290,7 @@ class ForkDetector:
         mesh = self._mesh
         now = time.monotonic()
         self._searched = now
-        present = set(host.protocol.listened())
+        present = set(host.protocol.active_members())
         self._unchecked &= present
         self._unlinked &= present
         self._replaced_since = {name: since for name, since in self._replaced_since.items() if name in self._silent()}
@@ -302,7 +302,7 @@ class ForkDetector:
         # Forget former seed addresses, since the addresses behind a DNS name change with every new pod.
         self._at_seeds = {seed: self._at_seeds[seed] for seed in seeds if seed in self._at_seeds}
         routine = set(seeds) - {seed for seed, name in self._at_seeds.items() if name in present or name == host.name}
-        for name in host.protocol.listened():
+        for name in host.protocol.active_members():
             if not routine:
                 break
             routine -= {mesh.address_of(name)}
@@ -315,7 +315,7 @@ class ForkDetector:
         chosen = self._next_in_turn(routine, most)
         self._is_searching = bool(chosen)
         self._seeds_asked.update(dict.fromkeys(chosen, now))
-        for address in (*chosen, *(dispute.address for dispute in self._disputes.values()), *self.rivals.heard):
+        for address in (*chosen, *(dispute.address for dispute in self._disputes.values()), *self.split_brain.heard):
             self._ask_soon(address)
         return list(self._searches.values())
 
@@ -378,7 +378,7 @@ class ForkDetector:
     def _end_search(self, address: Address) -> None:
         del self._searches[address]
         # Schedule an early tick, since the answer may have revealed a divergence.
-        self._look_soon()
+        self._poll_soon()
 
     # ------------------------------------------------------------------ asking
 
@@ -388,7 +388,7 @@ class ForkDetector:
         mesh = self._mesh
         is_seed = address in self._seeds()
         is_listed = is_seed and (host.settings.contacts or host.settings.peers)
-        standing = self.rivals.standing_for(address) if is_listed else None
+        standing = self.split_brain.standing_for(address) if is_listed else None
         answer = await mesh.ask(address, Question(host.name, member=True, standing=standing))
         if isinstance(answer, PeerAnswer):
             self._learn_from(address, answer)
@@ -399,24 +399,24 @@ class ForkDetector:
         if isinstance(answer, PeerAnswer) and answer.stage == "member" and host.membership.is_member:
             if answer.group_id != mesh.me.roster:
                 self._missed_at.pop(address, None)
-                await self.rivals.answered(address, answer, is_seed=is_seed)
+                await self.split_brain.answered(address, answer, is_seed=is_seed)
             elif answer.identity != host.name:
                 self._evict_predecessors_of(answer.identity)
-                is_fellow = mesh.book.incarnation(answer.identity) == answer.incarnation
-                would_oust = answer.excluded or self._discarded_join(answer) is not None
-                if is_fellow and would_oust and self.rivals.outnumbers(answer):
+                is_own_group = mesh.book.incarnation(answer.identity) == answer.incarnation
+                would_exclude = answer.excluded or self._discarded_join(answer) is not None
+                if is_own_group and would_exclude and self.split_brain.outnumbers(answer):
                     # Suspect the peer, so that the comparison finds a conflict, which the smaller partition loses.
                     host.perform(Suspected(answer.identity))
                 # Ignore a failed comparison, since the next search repeats it.
                 with contextlib.suppress(LinkError):
                     comparison = await self.compare(address, answer) if self._needs_comparison(answer) else None
                     is_conflict = comparison is not None and comparison.verdict is ForkVerdict.CONFLICT
-                    if host.membership.is_member and is_conflict and await self.rivals.settle(address, answer):
+                    if host.membership.is_member and is_conflict and await self.split_brain.settle(address, answer):
                         self._dispute(address, answer, is_conflict=False)
                     elif host.membership.is_member:
                         self._act(address, answer, comparison)
                     if is_seed and self._has_outstayed(answer):
-                        await self.rivals.join_loser(address, answer)
+                        await self.split_brain.join_loser(address, answer)
         for peer in [peer for peer in self._expelled if mesh.address_of(peer) == address]:
             self._expelled.remove(peer)
             if host.membership.is_member and peer not in self._disputes:
@@ -425,11 +425,11 @@ class ForkDetector:
     def _learn_from(self, address: Address, answer: PeerAnswer) -> None:
         """Record who answers at `address`, and forget any divergence or second group of an earlier process there."""
         name = answer.identity if answer.stage == "member" else ""
-        is_rival = answer.group_id not in ("", self._mesh.me.roster)
-        if not is_rival:
-            self.rivals.none_at(address, answer)
+        is_other_group = answer.group_id not in ("", self._mesh.me.roster)
+        if not is_other_group:
+            self.split_brain.none_at(address, answer)
         if address in self._seeds():
-            self._at_seeds[address] = "" if is_rival else name
+            self._at_seeds[address] = "" if is_other_group else name
         for other in [other for other, each in self._disputes.items() if each.address == address and other != name]:
             self._end_dispute(other)
 
@@ -490,13 +490,13 @@ class ForkDetector:
         ruling = None if comparison is None else comparison.verdict
         if ruling in (ForkVerdict.CONFLICT, ForkVerdict.PREVAIL):
             self._dispute(address, answer, is_conflict=ruling is ForkVerdict.CONFLICT)
-        elif (reason := self._reason_to_give_way(answer, comparison)) is not None:
+        elif (reason := self._reason_to_yield(answer, comparison)) is not None:
             # Among buses, the smaller partition resyncs once a member of this partition has evicted one of its members.
             # That never happens if this partition has bootstrapped the group again, and has never reached the other
             # partition.
             has_predecessor = answer.holder not in (0, self._mesh.me.incarnation)
-            if has_predecessor or not self.rivals.outnumbers(answer):
-                host.perform(Ousted(reason, name, (address.host, address.port)))
+            if has_predecessor or not self.split_brain.outnumbers(answer):
+                host.perform(RemovalNoticed(reason, name, (address.host, address.port)))
         elif not answer.excluded:
             self._end_dispute(name)
             self._mesh.found_at(name, answer.incarnation, address)
@@ -539,7 +539,7 @@ class ForkDetector:
                 mesh.link_to(name)
             self._expected_by[address] = name
 
-    def _reason_to_give_way(self, answer: PeerAnswer, comparison: HistoryComparison | None) -> str | None:
+    def _reason_to_yield(self, answer: PeerAnswer, comparison: HistoryComparison | None) -> str | None:
         """Return why this member must end and rejoin: empty for a plain eviction, or `None` if it may continue."""
         host = self._host
         name = answer.identity
@@ -555,7 +555,7 @@ class ForkDetector:
                 return self._outdated.get(name, "")
             # Two deployments with identical names in `peers` have one group id, so the answer may be about another
             # process.
-            return None if self.rivals.has_a_name_twice(answer) else f"{name} knows {host.name} as a former member"
+            return None if self.split_brain.has_a_name_twice(answer) else f"{name} knows {host.name} as a former member"
         if comparison is None or comparison.verdict is ForkVerdict.AGREE:
             return None if answer.stage == "member" else self._outdated.get(name)
         mine = comparison.mine
@@ -584,7 +584,7 @@ class ForkDetector:
         now = time.monotonic()
         before = self._disputes.get(name)
         since = ((before and before.conflict_since) or now) if is_conflict else None
-        goes_on = before is not None and before.incarnation == answer.incarnation and now - before.seen < RIVAL_S
+        goes_on = before is not None and before.incarnation == answer.incarnation and now - before.seen < SPLIT_BRAIN_S
         began = before.since if before and goes_on else now
         self._disputes[name] = Dispute(address, now, since, answer.incarnation, began)
         if host.protocol.accepts(name) and self._mesh.book.incarnation(name) in (0, answer.incarnation):
@@ -602,9 +602,9 @@ class ForkDetector:
             host.log(logging.ERROR, self._describe(name))
 
     def _has_outstayed(self, answer: PeerAnswer) -> bool:
-        """Return whether the member that gave `answer` lost a split brain `RIVAL_S` ago, and still has not rejoined."""
+        """Return whether the sender of `answer` lost a split brain `SPLIT_BRAIN_S` ago, and has not rejoined."""
         dispute = self._disputes.get(answer.identity)
-        return dispute is not None and dispute.conflict_since is None and dispute.seen - dispute.since >= RIVAL_S
+        return dispute is not None and dispute.conflict_since is None and dispute.seen - dispute.since >= SPLIT_BRAIN_S
 
     def _end_dispute(self, name: ProcessId) -> None:
         self._disputes.pop(name, None)
@@ -635,7 +635,7 @@ class ForkDetector:
         mesh = self._mesh
         present = {each: address for each in host.protocol.present() if (address := mesh.address_of(each))}
         disputed = (dispute.address for dispute in self._disputes.values())
-        address, answer = await self.find(name, {*self._seeds(), *present.values(), *disputed, *self.rivals.heard})
+        address, answer = await self.find(name, {*self._seeds(), *present.values(), *disputed, *self.split_brain.heard})
         if await self._is_in_conflict(address, answer):
             request = Resync(answer.identity, *address)
             mates = (there for each, there in present.items() if mesh.is_connected(each))
@@ -682,18 +682,20 @@ class ForkDetector:
 
     def _resync_from(self, address: Address, name: ProcessId) -> None:
         if self._host.membership.is_member:
-            self._host.perform(Ousted(f"it was told to resync from {name}", name, (address.host, address.port), True))
+            self._host.perform(
+                RemovalNoticed(f"it was told to resync from {name}", name, (address.host, address.port), True)
+            )
 
     # ------------------------------------------------------------------ being asked
 
-    async def serve(self, rpc: Rpc, request: Compare | Resync | AskRival) -> None:
+    async def serve(self, rpc: Rpc, request: Compare | Resync | ProbeOtherGroup) -> None:
         """Handle another member's request to compare histories, resync or check an address. Raises `LinkError`."""
         host = self._host
         mesh = self._mesh
         if not host.membership.is_member or rpc.hello.roster != mesh.me.roster:
             raise LinkError(f"{host.name} is not a member of the group of {rpc.peer}")
-        if isinstance(request, AskRival):
-            self.rivals.told_of(address := Address(request.host, request.port), request.group_id)
+        if isinstance(request, ProbeOtherGroup):
+            self.split_brain.told_of(address := Address(request.host, request.port), request.group_id)
             self._ask_soon(address)
             return
         if isinstance(request, Resync):

@@ -135,7 +135,7 @@ class Holding:
         """Return whether this member is a recipient of what it multicasts now."""
         return self.multicast.is_mine(topic, to)
 
-    def take_up(self) -> None:
+    def recover(self) -> None:
         """After a restart, end any pause of a topic, and roll back each unfinished `hold` and `drop`."""
         multicast = self.multicast
         if multicast.paused:
@@ -187,7 +187,7 @@ class Holding:
                 self._host.perform(HoldingStep("begin", ""))
                 return
             with self._waiting(f"before the first multicast, {', '.join(names)} must answer or be evicted"):
-                answers = await asyncio.gather(*map(self._is_able, names))
+                answers = await asyncio.gather(*map(self._is_reachable, names))
                 able.update(name for name, is_able in zip(names, answers, strict=True) if is_able)
                 if not all(answers):
                     await self._host.until(lambda: self.multicast.is_on, ASK_AGAIN_S)
@@ -201,7 +201,7 @@ class Holding:
                 answer = address and await self._mesh.ask(address, Question(member_name(self._host.name)))
         return answer if isinstance(answer, PeerAnswer) and answer.identity == name else None
 
-    async def _is_able(self, name: ProcessId) -> bool:
+    async def _is_reachable(self, name: ProcessId) -> bool:
         # A member that does not answer may be behind NAT, so it is enough that its messages arrive.
         return await self._ask(name) is not None or self._reachability.has_way_from(name)
 

@@ -68,7 +68,7 @@ class TCBLiveness(DurableLiveness):
 
     @property
     def watched(self) -> Collection[ProcessId]:
-        return self._host.protocol.listened()
+        return self._host.protocol.active_members()
 
     def relay_of(self, name: ProcessId) -> ProcessId | None:
         return self._host.reachability.supplier_of(name) or None

@@ -6,7 +6,7 @@ with other members are in `bootstrap`, `admission`, `fork_detector` and `rejoin`
 
 * `stage` is derived from recorded facts, so a replay reaches the same stage.
 * Only the input `Revived` moves a stage back: an evicted member continues alone, since no member has the state.
-* The link to a former member stays for `LET_GO_S`, so that this member can still tell it of its removal.
+* The link to a former member stays for `DROP_LINK_S`, so that this member can still tell it of its removal.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from causalcast.runtime.hosts.tcb import lost
 from causalcast.runtime.hosts.tcb.stage import ENDS, MemberStage, stage_of
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.lifecycle import HAS_LEFT, WAS_EVICTED, Lifecycle
-from causalcast.runtime.limits import ASK_S, LET_GO_S
+from causalcast.runtime.limits import ASK_S, DROP_LINK_S
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EVICTED, LEAVING
 
@@ -49,7 +49,7 @@ class TCBMembership(DurableMembership):
         self._is_stopped = False
         """Whether the host has failed, or has closed permanently."""
         self.ending_links: dict[ProcessId, tuple[int, asyncio.TimerHandle]] = {}
-        """The former members whose links end after `LET_GO_S`, each with its close code and its timer."""
+        """The former members whose links end after `DROP_LINK_S`, each with its close code and its timer."""
 
     @property
     def members(self) -> tuple[ProcessId, ...]:
@@ -148,7 +148,7 @@ class TCBMembership(DurableMembership):
     def _remove(self, identity: ProcessId) -> None:
         self._host.perform(inputs.Suspected(identity))
 
-    def found(self) -> None:
+    def force_bootstrap(self) -> None:
         self._host.bootstrap.force()
 
     async def resync(self, name: str) -> None:
@@ -161,8 +161,8 @@ class TCBMembership(DurableMembership):
             raise NotAMemberError(f"{host.name} is joining or leaving, and has no state to replace")
 
     @property
-    def has_namesake(self) -> bool:
-        return self._host.forks.rivals.has_namesake
+    def has_duplicate_name(self) -> bool:
+        return self._host.forks.split_brain.has_duplicate_name
 
     def eviction(self) -> EvictedError:
         host = self._host
@@ -181,7 +181,7 @@ class TCBMembership(DurableMembership):
 
     @property
     def split_off(self) -> Mapping[ProcessId, Address]:
-        return self._host.forks.rivals.related_members()
+        return self._host.forks.split_brain.related_members()
 
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.mesh.address_of(peer)
@@ -218,21 +218,21 @@ class TCBMembership(DurableMembership):
         host = self._host
         for code, names in ((LEAVING, event.left), (EVICTED, event.evicted)):
             for name in names:
-                self.let_go_soon(name, code)
+                self.drop_link_later(name, code)
         if host.name in event.joined:
             # No event tells a joiner of the members that were removed just before its join, and the protocol may still
             # send to them.
             for name in sorted(host.protocol.gone - host.mesh.gone.keys()):
-                self.let_go_soon(name, LEAVING if host.protocol.has_left(name) else EVICTED)
+                self.drop_link_later(name, LEAVING if host.protocol.has_left(name) else EVICTED)
 
-    def let_go_soon(self, name: ProcessId, code: int) -> None:
-        """End the link to a former member after `LET_GO_S`, during which it can still be told of its removal."""
+    def drop_link_later(self, name: ProcessId, code: int) -> None:
+        """End the link to a former member after `DROP_LINK_S`, during which it can still be told of its removal."""
         host = self._host
         if name != host.name and name not in self.ending_links:
-            handle = asyncio.get_running_loop().call_later(LET_GO_S, host.perform, inputs.LetGo(name, code))
+            handle = asyncio.get_running_loop().call_later(DROP_LINK_S, host.perform, inputs.LinkDropped(name, code))
             self.ending_links[name] = (code, handle)
 
-    def take_goodbye(self, peer: ProcessId) -> None:
+    def note_shutdown(self, peer: ProcessId) -> None:
         """Tell the protocol that `peer` has shut down permanently, and so will send nothing more."""
         host = self._host
         host.grants.end()
@@ -260,16 +260,16 @@ class TCBMembership(DurableMembership):
         """Return whether the link to `name` is kept while it has no connection."""
         return self._host.protocol.needs_link(name)
 
-    def step_down(self, entry: inputs.Ousted) -> None:
-        """End this member because it has lost a split brain or has lost state, for the journal input `Ousted`."""
+    def step_down(self, entry: inputs.RemovalNoticed) -> None:
+        """Apply the journal input `RemovalNoticed`: end this member, which has lost a split brain or some state."""
         self.ending = entry.outdated
-        self.lifecycle.give_way(entry.donor, entry.address, outdated=bool(entry.outdated), forced=entry.forced)
-        self._host.protocol.put_out()
+        self.lifecycle.note_resync(entry.donor, entry.address, outdated=bool(entry.outdated), forced=entry.forced)
+        self._host.protocol.end_as_evicted()
 
-    def let_go(self, peer: ProcessId, code: int) -> None:
+    def drop_link(self, peer: ProcessId, code: int) -> None:
         """End the link to a former member now."""
         self.ending_links.pop(peer)[1].cancel()
-        self._host.mesh.let_go(peer, code)
+        self._host.mesh.drop_link(peer, code)
 
     def cancel_link_timers(self) -> None:
         """Cancel the timers that end the links to former members. A snapshot still lists these links."""

@@ -133,7 +133,7 @@ class HostRecovery:
     # ------------------------------------------------------------------ an incarnation that cannot go on
 
     @property
-    def is_spent(self) -> bool:
+    def needs_new_incarnation(self) -> bool:
         """Whether the journal's incarnation has ended or failed to join, and has no events left to redeliver."""
         host = self._host
         lifecycle = host.membership.lifecycle

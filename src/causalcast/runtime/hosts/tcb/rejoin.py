@@ -77,7 +77,7 @@ class Rejoin:
                 return rejoin_state or self._rejoin_state(None, None)
             processes = {answer.incarnation for answer in answers.values()}
             # Two polls that find an identical set of processes prove that at some moment none of them was a member.
-            if bootstrap.forced or (self._is_last(replies) and processes == before):
+            if bootstrap.forced or (self._has_best_state(replies) and processes == before):
                 self._host.perform(Revived())
                 self._host.log(
                     logging.WARNING,
@@ -86,10 +86,10 @@ class Rejoin:
                 self.conflict = ""
                 bootstrap.end_wait()
                 return None
-            before = processes if self._is_last(replies) else set()
+            before = processes if self._has_best_state(replies) else set()
             if self.conflict:
                 bootstrap.wait_for(self.conflict)
-            elif not self._is_last(replies):
+            elif not self._has_best_state(replies):
                 bootstrap.wait_for_group(replies, patient=self._mesh.me.incarnation in processes)
             await backoff.pause()
 
@@ -112,7 +112,7 @@ class Rejoin:
         chosen = self._chosen or (lifecycle.donor if lifecycle.forced else "")
         return member_name(answer.identity) == member_name(chosen)
 
-    def _is_last(self, replies: Replies) -> bool:
+    def _has_best_state(self, replies: Replies) -> bool:
         """Return whether no other process has a more complete state than this evicted member.
 
         That is known only if every seed has answered, and every former peer has answered at some address.
@@ -120,8 +120,8 @@ class Rejoin:
         answers = [reply for reply in replies.values() if isinstance(reply, PeerAnswer)]
         names = {member_name(answer.identity) for answer in answers}
         unheard = (address for name, address in self._contacts().items() if name not in names)
-        has_heard_fellows = all(isinstance(replies.get(address), PeerAnswer) for address in unheard)
-        if not (has_heard_fellows and self._bootstrap.has_heard_seeds(replies)):
+        has_heard_peers = all(isinstance(replies.get(address), PeerAnswer) for address in unheard)
+        if not (has_heard_peers and self._bootstrap.has_heard_seeds(replies)):
             return False
         own_rank = (self._host.membership.state_rank, self._host.name)
         with_group = [answer for answer in answers if answer.stage != "seeking"]
@@ -145,18 +145,18 @@ class Rejoin:
         conflict = ""
         for address in sorted(members, key=rank):
             answer = members[address]
-            is_rival = answer.group_id != self._mesh.me.roster
+            is_other_group = answer.group_id != self._mesh.me.roster
             name = member_name(answer.identity)
             # Ignore a failed query, since the next round repeats it.
             with contextlib.suppress(LinkError):
-                comparison = None if is_rival else await self._detector.compare(address, answer)
-                lacks = is_rival or (
+                comparison = None if is_other_group else await self._detector.compare(address, answer)
+                lacks = is_other_group or (
                     comparison is not None and bool(comparison.theirs.lacks or comparison.theirs.undoes)
                 )
                 is_free = settings.apply is None or self._is_chosen(answer)
                 topic = None if lacks or is_free else await host.holding.missing_at(address)
                 if is_free or not (lacks or topic):
-                    return self._rejoin_state(address, comparison, is_rival=is_rival)
+                    return self._rejoin_state(address, comparison, is_other_group=is_other_group)
                 what = "lacks data that was stable at" if lacks else f"reaches no other holder of {topic!r} than"
                 conflict = (
                     f"{name} {what} {member_name(host.name)}; resync from {name} to discard that data, or bootstrap "
@@ -168,16 +168,16 @@ class Rejoin:
         return None
 
     def _rejoin_state(
-        self, donor: Address | None, comparison: HistoryComparison | None, *, is_rival: bool = False
+        self, donor: Address | None, comparison: HistoryComparison | None, *, is_other_group: bool = False
     ) -> RejoinState:
         """Return what the next incarnation needs to rejoin through `donor`, including the discarded messages."""
         host = self._host
         lifecycle = self._host.membership.lifecycle
         rejoin_state = with_unconfirmed(
-            lifecycle.rejoin_state, host.protocol, host.name, comparison, outdated=lifecycle.outdated or is_rival
+            lifecycle.rejoin_state, host.protocol, host.name, comparison, outdated=lifecycle.outdated or is_other_group
         )
         given_up = rejoin_state.given_up
-        if is_rival:
+        if is_other_group:
             given_up += host.protocol.given_up(None)
         elif comparison is not None and comparison.theirs.lacks:
             given_up += host.protocol.given_up((comparison.other, comparison.theirs))

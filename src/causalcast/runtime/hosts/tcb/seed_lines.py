@@ -1,7 +1,7 @@
 """A member opens the connections over which a restarted seed joins, since the seed may be unable to dial it (NAT).
 
-A group without a member at a seed keeps calling its seeds, see `rivals`. A process that is looking for a group answers
-such a call with `wants_line`. The member then connects with `OfferLine`, and serves the seed's requests on that
+A group without a member at a seed keeps calling its seeds, see `split_brain`. A process that is looking for a group
+answers such a call with `wants_line`. The member then connects with `OfferLine`, and serves the seed's requests on that
 connection as if the seed had dialled it. When the connection ends, the member offers the next one, until the seed
 declines. The member also dials their link, when the seed asks with `DialJoiner`.
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from causalcast.runtime.journal.journal import JournalError
-from causalcast.runtime.journal.rest import Rest
+from causalcast.runtime.journal.rest import IdleDetector
 from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import (
     IDLE_LOG_BYTES,
@@ -35,7 +35,7 @@ class HostSnapshots:
         self._host = host
         self._logged = 0
         """The value of `Journal.logged` at the last tick."""
-        self._rest = Rest()
+        self._rest = IdleDetector()
         """Detects when writing to the journal has stopped, after which the journal needs no spare space."""
         self._is_at_rest = False
         """Whether the next snapshot releases the journal's spare disk space, because writing has stopped."""

@@ -27,7 +27,7 @@ class TCBTimers(Timers):
         else:
             super().start(delay_ns, timer)
             # The protocol waits for a peer, so have the failure detector poll soon.
-            host.reachability.look_soon()
+            host.reachability.poll_soon()
 
     def set_phantom_timer(self, delay_ns: int) -> None:
         """Set the timer for phantoms without deferring it."""

@@ -46,7 +46,7 @@ class VCubeFlow(FixedFlow):
         silent = (link for link in self.full if link.full and link.peer in self._host.liveness.detector.silent)
         return min((link for link in silent if not link.connected), key=lambda link: link.peer, default=None)
 
-    def _give_up(self, peer: ProcessId) -> None:
+    def _evict(self, peer: ProcessId) -> None:
         host = self._host
         host.perform(Lapsed(peer))
         host.mesh.disconnect(peer, LinkError("it is evicted until it reconnects", CROSSED))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.model import ProcessId, ProtocolViolationError
-from causalcast.runtime.hosts.fixed.rumours import report_two_incarnations
+from causalcast.runtime.hosts.fixed.liveness_gossip import report_two_incarnations
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders
 from causalcast.runtime.journal.inputs import Met
 
@@ -40,8 +40,8 @@ class Gossip:
     def hear_holders(self, sender: ProcessId, message: Holders) -> None:
         """Queue the gossip of `sender`. Raises `ProtocolViolationError` if it mentions a name outside the roster."""
         host = self._host
-        if strangers := message.by_name.keys() - host.roster.slots.keys():
-            raise ProtocolViolationError(f"{sender!r} refers to {min(strangers)!r}, which is not a member")
+        if unknown := message.by_name.keys() - host.roster.slots.keys():
+            raise ProtocolViolationError(f"{sender!r} refers to {min(unknown)!r}, which is not a member")
         self._heard |= dict.fromkeys(each for each in message.by_name.items() if each[0] != host.name)
         self.review_soon()
 
@@ -73,12 +73,12 @@ class Gossip:
     def _subjects(self) -> Iterable[DurableLink]:
         host = self._host
         links = host.links.values()
-        # In a large group, the module `rumours` reports on the initial members that still run.
-        return links if host.liveness.rumours is None else (link for link in links if link.epoch or link.fate)
+        # In a large group, the module `liveness_gossip` reports on the initial members that still run.
+        return links if host.liveness.gossip is None else (link for link in links if link.epoch or link.fate)
 
     def _audience(self) -> list[ProcessId]:
         host = self._host
-        if host.liveness.rumours is None:
+        if host.liveness.gossip is None:
             return host.liveness.listeners
         return [peer for peer in host.liveness.listeners if peer in host.cube.neighbours]
 

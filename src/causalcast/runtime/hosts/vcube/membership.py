@@ -54,7 +54,7 @@ class VCubeMembership(FixedMembership):
         """Whether the host has started, and has not begun to close."""
 
     @property
-    def must_join_anew(self) -> bool:
+    def must_rejoin(self) -> bool:
         """Whether the journal is that of an incarnation that has ended."""
         return self._host.pubsub.has_ended
 
@@ -77,7 +77,7 @@ class VCubeMembership(FixedMembership):
         host = self._host
         if (claim := self.claim) is not None:
             await self._claim_name(claim)
-            if host.settings.policy.starts_without_absentees:
+            if host.settings.policy.skips_unreachable:
                 await self._join_without(claim.absent)
             if claim.is_answered:
                 # The answer to a claim has no hello, so it does not show whether the member's release is too old.
@@ -93,11 +93,11 @@ class VCubeMembership(FixedMembership):
         while claim.objection() and not self.is_evicted:
             if host.loop.time() > deadline:
                 # A bus starts without the members that do not answer.
-                goes_on_alone = host.settings.policy.starts_without_absentees and not claim.awaited
+                goes_on_alone = host.settings.policy.skips_unreachable and not claim.awaited
                 if (objection := claim.objection(is_time_up=True)) and not goes_on_alone:
                     raise JoinError(f"{host.name} cannot enter the group {host.group!r}: {objection}")
                 break
-            host.liveness.detector.excuse()
+            host.liveness.detector.reset_silence()
             await asyncio.sleep(_ASK_AGAIN_S)
             await host.mesh.probe_peers(claim.awaited)
         if self.is_evicted:
@@ -106,7 +106,7 @@ class VCubeMembership(FixedMembership):
             self.check_bootstrap()
         self.claim = None
         if claim.is_name_used:
-            host.liveness.detector.excuse()
+            host.liveness.detector.reset_silence()
             host.perform(EpochBegan(claim.new_epoch(time.time(), secrets.randbits(SUFFIX_BITS))))
             # A peer must know the epoch before it can dial.
             for peer in host.links:

@@ -82,7 +82,7 @@ class LargeKeys:
         kept = contested_fields(key, part, context)
         if 2 * len(kept) > len(part.items):
             return
-        self._before_change(self._way_back(key, part))
+        self._before_change(self._undo_step(key, part))
         cells = [field for field in kept if not isinstance(part.unsettled[field], bytes)]
         self._storage.drop(key.name, part, cells)
         rest = KINDS[part.kind]()
@@ -96,7 +96,7 @@ class LargeKeys:
         if (undo := self._keyspace.undo) is not None:
             undo += (*reversed(steps), self._storage.checkpoint())
 
-    def _way_back(self, key: Key, part: Value) -> Callable[[], None]:
+    def _undo_step(self, key: Key, part: Value) -> Callable[[], None]:
         """Return the undo step that gives a key this part and its present header again."""
         return partial(self._put_back, key.name, key.row(), part)
 
@@ -123,7 +123,7 @@ class LargeKeys:
         for field, _ in concurrent:
             keyspace.changing(key, rest, field)
         rest.clear()
-        self._before_change(self._way_back(key, rest), self._way_back(source, value))
+        self._before_change(self._undo_step(key, rest), self._undo_step(source, value))
         self._storage.move(source.name, key.name, value)
         key.parts[kind] = source.parts.pop(kind)
         key.adopted = context.timestamp

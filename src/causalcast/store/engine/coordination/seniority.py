@@ -20,7 +20,7 @@ ABSENT_S: Final = 5.0
 """A site was away if it has been paused, or without a majority, for so long."""
 _PRESENT: Final = 2**50
 """The ranks of sites that were not away are below this. Each kind of absence adds a multiple of it."""
-_CUT_OFF: Final = 2 * _PRESENT
+_PARTITIONED: Final = 2 * _PRESENT
 _PAUSED: Final = 3 * _PRESENT
 _NEW: Final = 4 * _PRESENT
 
@@ -50,7 +50,7 @@ class Seniority:
             self._woke_at = now
         elif not has_majority or now - self._woke_at < ABSENT_S:  # after a pause, what the site knows is out of date
             if now - self._majority_at > ABSENT_S:
-                self._absence = max(self._absence, _CUT_OFF)
+                self._absence = max(self._absence, _PARTITIONED)
         elif not self._absence and not ahead:
             self._place = min([self._place, *(each - 1 for each in places)])
             self._was_senior = True

@@ -14,7 +14,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import CallError
-from causalcast.store.engine.group import patience
+from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.remote.requests import size_of
 from causalcast.support.waiting import poll_until
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 REMEMBERED_MS: Final = 10_000
 """A request is remembered for so long after its last moment, in case the clock is set back."""
-_LOOK_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.1
 """How often an unconfirmed call asks whether its link is silent."""
 LARGE_BYTES: Final = 16 * 1024
 """Larger requests have a connection of their own, so that the renewal of a lock does not wait behind them."""
@@ -61,7 +61,7 @@ class DirectRequests:
 
         def has_turn() -> bool:
             waited_s = time.monotonic() - next(iter(under_way.values()), math.inf)
-            return waited_s < patience.LOOK_S or waited_s < self._sites.link(identity).patience_s
+            return waited_s < timeouts.POLL_INTERVAL_S or waited_s < self._sites.link(identity).patience_s
 
         await poll_until(has_turn, deadline=limit)
 
@@ -83,14 +83,14 @@ class DirectRequests:
         loop = asyncio.get_running_loop()
         timer: asyncio.TimerHandle
 
-        def look() -> None:
+        def poll() -> None:
             nonlocal timer
             if answer.done() or self._sites.link(identity).is_silent:
                 limit.reschedule(loop.time())
             else:
-                timer = loop.call_later(_LOOK_S, look)
+                timer = loop.call_later(_POLL_INTERVAL_S, poll)
 
-        timer = loop.call_later(_LOOK_S, look)
+        timer = loop.call_later(_POLL_INTERVAL_S, poll)
         try:
             async with asyncio.timeout(None) as limit:
                 await self._calls.ask_home(identity, request, is_bulk=is_bulk)

@@ -76,17 +76,17 @@ class HomeHandover:
                     self._witnesses.end()
                     say_ending()
                     self._writer.close_batch()
-            await asyncio.gather(*(self._give_up(terms, limit) for terms in directory.current.values()))
+            await asyncio.gather(*(self._hand_over(terms, limit) for terms in directory.current.values()))
 
-    async def _give_up(self, terms: HomeTerms, limit: float) -> None:
+    async def _hand_over(self, terms: HomeTerms, limit: float) -> None:
         """Hand a home to the first listed site that takes it, if this site has it. `limit` is a monotonic time."""
         log = terms.log
         me = self._name
-        patience = self._config.failover_timeout / 1000
+        failover_s = self._config.failover_timeout / 1000
         await poll_until(
             lambda: not terms.asks or log.promised.site not in self._peers.reachable_names(),
             every_s=QUICK_POLL_S,
-            deadline=time.monotonic() + patience,
+            deadline=time.monotonic() + failover_s,
         )
         if log.promised.site != me:
             return
@@ -95,7 +95,7 @@ class HomeHandover:
         ):
             can_begin_term = terms.single or terms.is_majority(self._peers.reachable_names())
             if can_begin_term and successor != me and log.promised.site == me:
-                await self.move(terms, successor, min(time.monotonic() + patience, limit))
+                await self.move(terms, successor, min(time.monotonic() + failover_s, limit))
         if log.promised.site == me:
             if len(self._peers.reachable_names()) > 1:
                 logger.warning("no site has taken over the home of %s", self._directory.shown(log.id.home))

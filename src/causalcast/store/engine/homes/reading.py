@@ -35,7 +35,7 @@ from causalcast import CallError, member_name
 from causalcast.store.data.operations import LogId, Position, key_of
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.engine.client import Wait
-from causalcast.store.engine.group import patience
+from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.homes.changes import CHANGING
 from causalcast.store.engine.remote import calls
 from causalcast.store.errors import ReplyError, StaleReadError
@@ -218,7 +218,7 @@ class ExactReads:
     async def _barrier(self) -> str:
         """Wait until this site has applied every entry that was decided before. Returns why not, or an empty text."""
         try:
-            async with patience.timeout(self._sites, patience.request_s(self._config)), self._slots:
+            async with timeouts.timeout(self._sites, timeouts.request_s(self._config)), self._slots:
                 self._next = None
                 while not await self._attempt():
                     self._nearest = []
@@ -240,7 +240,7 @@ class ExactReads:
         if (terms := directory.current.get(home)) is None:
             return False
         with contextlib.suppress(TimeoutError):
-            async with patience.timeout(self._sites, self._config.failover_timeout / 1000):
+            async with timeouts.timeout(self._sites, self._config.failover_timeout / 1000):
                 requests = set(self._holding.unanswered)
                 highest = await self._highest_of_majority(terms)
                 while highest is not None and directory.current.get(home) is terms:

@@ -252,11 +252,11 @@ class HomeTerms:
                 if position.term == log.promised and me not in staged.voters:
                     self._say(EntryVote(log.id, position))
 
-    def tick(self, elapsed: float, patience: int, *, waits: bool) -> None:
+    def tick(self, elapsed: float, failover_ms: int, *, waits: bool) -> None:
         """Let `elapsed` milliseconds pass, and suspect or claim the home if that is due.
 
-        `patience` is the failover timeout in milliseconds. `waits` says that this site misses the home: this site has a
-        request at the home, or no link to the home.
+        `failover_ms` is the failover timeout in milliseconds. `waits` says that this site misses the home: this site
+        has a request at the home, or no link to the home.
         """
         log = self.log
         me = self._me
@@ -264,14 +264,14 @@ class HomeTerms:
         if self.single or not is_home_missed:
             self._waited = 0
             return
-        patience <<= min(max(log.promised.number - log.applied.term.number - 1, 0), MAX_DOUBLINGS)
+        failover_ms <<= min(max(log.promised.number - log.applied.term.number - 1, 0), MAX_DOUBLINGS)
         self._waited += elapsed
-        if self._waited >= patience and me not in log.suspicions:
+        if self._waited >= failover_ms and me not in log.suspicions:
             self._say(HomeSuspicion(log.id, log.promised, log.applied))
         if self.is_majority(log.suspicions):
             successors = [site for site in self.sites if site in log.suspicions and site != log.promised.site]
             # Each successor lets those before it in the list try first.
-            is_own_turn = me in successors and self._suspected >= successors.index(me) * patience
+            is_own_turn = me in successors and self._suspected >= successors.index(me) * failover_ms
             if self.votes and self.willing and is_own_turn:
                 self.claim(me)
             else:

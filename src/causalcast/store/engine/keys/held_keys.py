@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from causalcast.store.data.operations import Name
 
 MAX_HELD_BYTES: Final = 16 * 2**20
-"""The estimated memory of the keys that a site holds for longer than `PATIENCE_MS`."""
-PATIENCE_MS: Final = 2000
+"""The estimated memory of the keys that a site holds for longer than `MIN_HOLD_MS`."""
+MIN_HOLD_MS: Final = 2000
 """For so long a key is held whatever its memory, since the other sites usually answer within that time."""
 
 
@@ -92,12 +92,12 @@ class HeldKeys:
                 return key
         return None
 
-    def next_to_give_up(self, now_ms: int, *, is_short_of_memory: bool) -> HeldKey | None:
+    def next_to_force_out(self, now_ms: int, *, is_short_of_memory: bool) -> HeldKey | None:
         """Return a key that is to be removed without evidence, to free its memory."""
         if not self._queues or not (is_short_of_memory or self.bytes > MAX_HELD_BYTES):
             return None
         oldest = min((next(iter(queue.values())) for queue in self._queues.values()), key=lambda key: key.since_ms)
-        return None if 0 <= now_ms - oldest.since_ms <= PATIENCE_MS else oldest
+        return None if 0 <= now_ms - oldest.since_ms <= MIN_HOLD_MS else oldest
 
     def can_be_confirmed(self, absent: Collection[str]) -> bool:
         """Return whether some key waits for none of the `absent` sites."""

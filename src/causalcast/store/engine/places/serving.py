@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
-from causalcast.store.engine.group import patience
+from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.places.session import PlaceSession
 from causalcast.store.engine.places.watches import GuestWatches
 from causalcast.store.engine.remote import calls
@@ -152,7 +152,7 @@ class PlaceServing:
 
     async def _serve(self, guest: Guest, cut: calls.Cut, request: Forward) -> Result:
         try:
-            async with patience.timeout(self._core.sites, self._config.failover_timeout / 1000):
+            async with timeouts.timeout(self._core.sites, self._config.failover_timeout / 1000):
                 await self._calls.reach(cut)
         except TimeoutError:
             return Result("it lacks writes that this site has seen")

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.store.data.operations import SiteFitness
-from causalcast.store.engine.group import patience
+from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.homes.terms import sites_of
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ QUORUM: Final = "quorum"
 DELIVERIES: Final = "deliveries"
 LASTING_S: Final = {DISK: 1.0, QUORUM: 3.0, DELIVERIES: 5.0}
 """For how long a trouble must last. A relay around a broken link begins within the time of `QUORUM`."""
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 RELAPSE_S: Final = 60.0
 """A site that becomes unfit within this time of becoming fit has a relapse."""
 RELAPSE_HOLD_S: Final = 10.0
@@ -108,7 +108,7 @@ class Fitness:
 
     def tick(self, now: float) -> None:
         """Bring the verdict up to date, and log a change. O(sites)."""
-        if now - self._looked < LOOK_S:
+        if now - self._looked < POLL_INTERVAL_S:
             return
         self._looked = now
         before = self.trouble
@@ -137,7 +137,7 @@ class Fitness:
             return None
         author = awaited[0]
         self._applied_of_awaited = author, self._timeline.seen.get(author, 0)
-        is_on_its_way = author in self._sites.connected() and patience.is_congested(self._sites.link(author))
+        is_on_its_way = author in self._sites.connected() and timeouts.is_congested(self._sites.link(author))
         if is_on_its_way or before != self._applied_of_awaited:
             return None
         return Unfitness(DELIVERIES, f"a write of {member_name(author)} to a place, and applies no later write")

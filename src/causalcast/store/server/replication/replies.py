@@ -42,7 +42,7 @@ RETRY_S: Final = 0.1
 """The pause after a commit that has failed."""
 ALONE_MS: Final = 1000
 """A site serves one client alone if no other has sent anything for so long."""
-LOOK_MS: Final = 100
+POLL_INTERVAL_MS: Final = 100
 """The other clients are looked at no more often than this."""
 _UNSAVED: Final = b"-MISCONF the journal cannot be written; this write is not safe, but may still take effect\r\n"
 
@@ -111,7 +111,7 @@ class ReplyGate:
         if self._scheduled:
             return
         if self._linger.is_alone(connection):
-            if not 0 <= self._replica.now - self._looked_ms < LOOK_MS:
+            if not 0 <= self._replica.now - self._looked_ms < POLL_INTERVAL_MS:
                 self._look_for_others(connection)
             self._scheduled = True
             self._end_turn(may_block=self._has_one_client)

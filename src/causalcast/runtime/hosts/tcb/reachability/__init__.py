@@ -37,14 +37,14 @@ class Reachability:
         self,
         host: MemberCore,
         *,
-        on_look: Callable[[], None],
+        on_poll: Callable[[], None],
         is_out_of_room: Callable[[], bool],
         has_work: Callable[[], bool],
         takes_messages: Callable[[], bool],
         next_relayed: Callable[[RelayCursor], bytes],
         defers: Callable[[], bool],
     ) -> None:
-        """`on_look` is called after each poll of the failure detector. `defers` tells whether phantoms are deferred.
+        """`on_poll` is called after each poll of the failure detector. `defers` tells whether phantoms are deferred.
 
         The other callbacks are the host's methods.
         """
@@ -54,13 +54,13 @@ class Reachability:
         self._relays = Relays(host, self.last_heard, takes_messages, next_relayed)
         self._collector = Collector(host, self.last_heard, next_relayed, defers)
         self._subscription = Subscription(
-            host, self.last_heard, self.look_soon, defers, is_patient=is_patient(host.settings)
+            host, self.last_heard, self.poll_soon, defers, is_patient=is_patient(host.settings)
         )
         self._detector = FailureDetector(
             host,
             self.last_heard,
             self._subscription,
-            on_look,
+            on_poll,
             is_out_of_room,
             lambda: self._relays.has_work or has_work(),
         )
@@ -165,9 +165,9 @@ class Reachability:
         """Stop the failure detector's polling."""
         self._detector.stop()
 
-    def look_soon(self) -> None:
+    def poll_soon(self) -> None:
         """Make the failure detector poll soon, because an event may have changed the members' state."""
-        self._detector.look_soon()
+        self._detector.poll_soon()
 
     def tick(self) -> None:
         """Start any needed relays around bad links, and choose the member that collects phantoms and heartbeats."""

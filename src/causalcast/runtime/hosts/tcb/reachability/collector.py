@@ -155,14 +155,14 @@ class Subscription:
         self,
         host: MemberCore,
         last_heard: LastHeard,
-        look_soon: Callable[[], None],
+        poll_soon: Callable[[], None],
         defers: Callable[[], bool],
         *,
         is_patient: bool,
     ) -> None:
         """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
         self._defers = defers
-        self._look_soon = look_soon
+        self._poll_soon = poll_soon
         self._is_patient = is_patient
         self._last_heard = last_heard
         self._host = host
@@ -236,7 +236,7 @@ class Subscription:
                 self._failed_at[collector] = self._loop.time()
         self._collector = ""
         self._following = None
-        self._look_soon()
+        self._poll_soon()
 
     async def _take_parts(self, collector: ProcessId) -> None:
         """Process the collector's reports. Raises `LinkError`, or `TimeoutError` if none arrives for `ABSENT_S`."""
@@ -263,7 +263,7 @@ class Subscription:
             host.perform(Relayed(collector, part.batch))
         if host.protocol.awaits_causes:
             # Poll soon, since a link without heartbeats may have broken unnoticed, and need a relay.
-            self._look_soon()
+            self._poll_soon()
         resting = mesh.vouch_for(part.quiet_s, sent_before=self._sent)
         self._last_heard.note_collected(part.quiet_s, resting)
         for name in resting.keys() - host.protocol.sparing:
@@ -281,7 +281,7 @@ class Subscription:
         if sent.keys() != host.protocol.sparing and host.membership.is_member:
             woken = host.protocol.sparing - sent.keys()
             host.perform(AskedToBeSpared(sorted(self._sent)))
-            self._look_soon()
+            self._poll_soon()
             for name in woken:
                 # Send a probe, whose echo arrives sooner than the next heartbeat.
                 self._mesh.health(name)

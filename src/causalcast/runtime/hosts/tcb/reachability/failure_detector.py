@@ -19,7 +19,7 @@ import math
 from typing import TYPE_CHECKING
 
 from causalcast.model.roster import member_name
-from causalcast.protocols.unattended import given_up_together
+from causalcast.protocols.unattended import members_to_evict
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import (
     ABSENT_S,
@@ -51,7 +51,7 @@ class FailureDetector:
     """Polls the other members' silence periodically, in O(members), and drives the host's `tick`.
 
     The group is *calm* while all members are heard, none joins or leaves, and no component of the host has pending
-    work. The polls then share the wake-up of the heartbeats. Any event that can end the calm must call `look_soon`.
+    work. The polls then share the wake-up of the heartbeats. Any event that can end the calm must call `poll_soon`.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class FailureDetector:
         host: MemberCore,
         last_heard: LastHeard,
         subscription: Subscription,
-        on_look: Callable[[], None],
+        on_poll: Callable[[], None],
         is_out_of_room: Callable[[], bool],
         has_work: Callable[[], bool],
     ) -> None:
@@ -67,10 +67,10 @@ class FailureDetector:
         self._is_calm = False
         self._last_heard = last_heard
         self._subscription = subscription
-        self._on_look = on_look
+        self._on_poll = on_poll
         self._is_out_of_room = is_out_of_room
         self.silent: dict[ProcessId, float] = {}
-        """The members that were not heard for longer than `_patience`, each with its seconds of silence."""
+        """The members that were not heard for longer than `_suspect_after_s`, each with its seconds of silence."""
         self.unheard: set[ProcessId] = set()
         """The peers whose link was down or had missed heartbeats at the last poll."""
         self.needs_no_majority = False
@@ -90,17 +90,17 @@ class FailureDetector:
         self._returned_at = -math.inf
         """When a silent member last became reachable again."""
         self._ticking: asyncio.TimerHandle | None = None
-        self._patience = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
+        self._suspect_after_s = min(SILENCE_S, host.settings.grace_period or SILENCE_S)
         self._absence: dict[ProcessId, float] = {}
         """For each silent member that a majority could evict now, the seconds of silence that count against it."""
-        self._step = min(self._patience / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
+        self._step = min(self._suspect_after_s / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
         self._pause = self._step
         """The longest time from the last poll to the next. It exceeds `_step` only while nothing needs attention."""
 
     def start(self) -> None:
         """Start polling the members' silence periodically."""
         self._looked = asyncio.get_running_loop().time()
-        self._look()
+        self._poll()
 
     def stop(self) -> None:
         """Stop polling the members' silence."""
@@ -108,17 +108,17 @@ class FailureDetector:
         if self._ticking is not None:
             self._ticking.cancel()
 
-    def look_soon(self) -> None:
+    def poll_soon(self) -> None:
         """Cut a long pause between polls short, because an event may have changed the members' state."""
         if self._is_calm and self._ticking is not None:
             self._is_calm = False
             self._ticking.cancel()
-            self._ticking = asyncio.get_running_loop().call_later(self._step, self._look)
+            self._ticking = asyncio.get_running_loop().call_later(self._step, self._poll)
 
     @property
     def postpones_a_vote(self) -> bool:
         """Whether a majority was regained so recently that a silent member may still be about to return."""
-        return any(seconds <= self._patience for seconds in self._absence.values())
+        return any(seconds <= self._suspect_after_s for seconds in self._absence.values())
 
     def total_silence(self) -> dict[ProcessId, float]:
         """Return each silent member's seconds of silence, including the time counted before this member joined."""
@@ -129,10 +129,10 @@ class FailureDetector:
         """Continue counting the members' silence from the values of the member that admits this joiner."""
         self._inherited = dict(silence)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         host = self._host
         loop = asyncio.get_running_loop()
-        self._ticking = loop.call_later(self._step, self._look)
+        self._ticking = loop.call_later(self._step, self._poll)
         now = loop.time()
         # Do not count time in which this process was itself stopped or busy as the other members' silence.
         passed = min(now - self._looked, self._pause + self._step)
@@ -142,26 +142,26 @@ class FailureDetector:
         if not host.membership.is_member:
             return
         protocol = host.protocol
-        present = protocol.listened()
+        present = protocol.active_members()
         incarnations = map(self._mesh.book.incarnation, present)
         self.needs_no_majority = self._settings.policy.evicts_without_quorum and all(map(is_stateless, incarnations))
         joiners = list(filter(protocol.waits, {*self._mesh.links, *protocol.gauges.joiners}))
         silence, self.unheard = self._last_heard.survey((*protocol.known, *joiners))
         before = self._silence
         self._silence = {name: min(before.get(name, 0.0) + passed, silence[name]) for name in (*present, *joiners)}
-        for name in [name for name in joiners if self._silence[name] > self._patience]:
+        for name in [name for name in joiners if self._silence[name] > self._suspect_after_s]:
             host.perform(Withdrawn(name))
         were_silent = self.silent
         self._announce(present)
         self._count_absences(were_silent, passed)
         self._judge(present)
-        self._on_look()
+        self._on_poll()
         pause = self._calm_pause(max(silence.values(), default=0.0))
         if pause > self._step and not self._ticking.cancelled():
             self._pause = pause
             self._is_calm = True
             self._ticking.cancel()
-            self._ticking = self._mesh.timers.call_within(pause, self._look)
+            self._ticking = self._mesh.timers.call_within(pause, self._poll)
 
     def _calm_pause(self, longest_silence: float) -> float:
         """Return how long the next poll may be delayed, or 0 if the group needs frequent polls."""
@@ -169,7 +169,7 @@ class FailureDetector:
         if not protocol.gauges.is_steady or protocol.awaits_causes or self._has_work():
             return 0.0
         if self._subscription.covers_all:
-            return min(CALM_S, self._patience - longest_silence)
+            return min(CALM_S, self._suspect_after_s - longest_silence)
         # Keep polling often in a large group, which is about to have a collector, and with short eviction timeouts,
         # where this member must notice when it was stopped itself.
         if self.unheard or len(self._mesh.links) + 1 >= COLLECTED_MEMBERS or not is_patient(self._settings):
@@ -182,7 +182,7 @@ class FailureDetector:
         """Update `silent`, and tell the application and the log who has become silent or is back."""
         host = self._host
         before = self.silent
-        self.silent = {name: self._silence[name] for name in present if self._silence[name] > self._patience}
+        self.silent = {name: self._silence[name] for name in present if self._silence[name] > self._suspect_after_s}
         unstarted = {name for name in self.silent if not self._has_started(name)}
         for name in sorted(unstarted.difference(before)):
             host.log(logging.INFO, f"waits for {name}, which has not started yet")
@@ -213,9 +213,9 @@ class FailureDetector:
     def _judge(self, present: list[ProcessId]) -> None:
         """Evict the members that need no vote, and bring this member's vote up to date."""
         host = self._host
-        patience = self._settings.evict_after
+        evict_after = self._settings.evict_after
         for name in present:
-            if patience is not None and self._silence[name] > patience and host.protocol.accepts(name):
+            if evict_after is not None and self._silence[name] > evict_after and host.protocol.accepts(name):
                 host.log(
                     logging.WARNING, f"nothing was received from {name} for {self._silence[name]:.1f} s: it is evicted"
                 )
@@ -224,24 +224,24 @@ class FailureDetector:
         for name in [name for name in present if own_name in name]:
             # Evict other members with this member's name. A clone and its original may join at once, and a returning
             # contact may bring a join that was abandoned.
-            is_namesake = member_name(name) == own_name and host.protocol.listens_to(name)
+            has_same_name = member_name(name) == own_name and host.protocol.listens_to(name)
             # Of two connected members with one name, only the smaller identity evicts, so that they do not evict each
             # other.
             prevails = name in self.silent or (host.name < name and self._mesh.is_connected(name))
-            if is_namesake and prevails:
+            if has_same_name and prevails:
                 host.log(logging.WARNING, f"{name} has the same name: it is evicted")
                 host.perform(Suspected(name))
         for name in [name for name in self._inherited if name not in present or self._mesh.is_connected(name)]:
             del self._inherited[name]
         if self.needs_no_majority and (self.silent or self.unheard):
-            self._give_up()
+            self._evict_silent()
         self._vote()
 
-    def _give_up(self) -> None:
+    def _evict_silent(self) -> None:
         """On a bus, evict without a vote the silent members whose grace period or buffer space has run out."""
         host = self._host
         protocol = host.protocol
-        is_stalled = len(protocol.present()) - len(protocol.listened()) >= BUS_OPEN_EVICTIONS
+        is_stalled = len(protocol.present()) - len(protocol.active_members()) >= BUS_OPEN_EVICTIONS
         is_full = is_stalled or len(protocol.gone) >= BUS_FORMER_MEMBERS or self._is_out_of_room()
         grace_s = self._settings.grace_period
         # Stalled evictions end only if the last dead member is evicted before the next one dies.
@@ -251,7 +251,7 @@ class FailureDetector:
         # would adopt their eviction, and carry it to a majority that still counts the returned member.
         waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
         expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
-        for name in given_up_together(waited, expected, is_full=is_full, grace_s=grace_s):
+        for name in members_to_evict(waited, expected, is_full=is_full, grace_s=grace_s):
             if protocol.listens_to(name):
                 host.log_news(f"evicts {name}, from which nothing was received for {silence[name]:.0f} s")
                 host.perform(Suspected(name))
@@ -275,7 +275,7 @@ class FailureDetector:
         host = self._host
         grace = self._settings.grace_period
         seconds = self._absence[name]
-        if grace is None or seconds <= self._patience:
+        if grace is None or seconds <= self._suspect_after_s:
             return False
         is_overdue = seconds > grace and not is_expected_back(self._mesh.book.incarnation(name))
         if is_overdue or self._is_out_of_room():

@@ -169,7 +169,7 @@ class Relays:
         dots wait.
         """
         protocol = self._host.protocol
-        others = protocol.listened()
+        others = protocol.active_members()
         self._tell_askers(others)
         for route in self._routes.values():
             if not route.may_ask.is_set() and self._unasked(route):

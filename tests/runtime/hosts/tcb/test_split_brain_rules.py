@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 import causalcast
-from causalcast.runtime.hosts.tcb import rivals as module
-from causalcast.runtime.hosts.tcb.rivals import Rivals
-from causalcast.runtime.journal.inputs import Ousted
+from causalcast.runtime.hosts.tcb import split_brain as module
+from causalcast.runtime.hosts.tcb.split_brain import SplitBrainResolver
+from causalcast.runtime.journal.inputs import RemovalNoticed
 from causalcast.runtime.links.rpc import GroupStanding
 from causalcast.runtime.transport.address import Address
 from causalcast.testing import Cluster
@@ -21,7 +21,7 @@ REPLACEABLE = 4
 
 
 class Member:
-    """The `Rivals` of `m`, whose group has the connected `fellows`, and no journal."""
+    """The `SplitBrainResolver` of `m`, whose group has the connected `fellows`, and no journal."""
 
     def __init__(self, fellows="", *, holds_a_seed=False, is_bus=False, send_only=False):
         self.calls = 0
@@ -29,7 +29,7 @@ class Member:
         self.host = host = Mock(settings=settings, membership=Mock(is_member=True, has_stored_writes=False))
         host.name = "m"
         host.liveness.needs_no_majority = is_bus
-        host.protocol.listened.return_value = [*fellows]
+        host.protocol.active_members.return_value = [*fellows]
         host.protocol.delivered.return_value = 0
         mesh = host.mesh
         mesh.me = SimpleNamespace(roster="own", incarnation=REPLACEABLE)
@@ -39,19 +39,19 @@ class Member:
         mesh.address_of.return_value = None
         mesh.spawn = asyncio.create_task
         mesh.book.all.return_value = [SimpleNamespace(name="former+1f0c9a3e")]
-        mesh.foreigners.is_listed.return_value = False
-        self.rivals = Rivals(host, holds_a_seed=lambda: holds_a_seed, ask_seeds=self._call)
+        mesh.foreign_seeds.is_listed.return_value = False
+        self.split_brain = SplitBrainResolver(host, holds_a_seed=lambda: holds_a_seed, ask_seeds=self._call)
 
     def _call(self):
         self.calls += 1
 
     @property
     def has_yielded(self):
-        return Ousted in [type(call.args[0]) for call in self.host.perform.call_args_list]
+        return RemovalNoticed in [type(call.args[0]) for call in self.host.perform.call_args_list]
 
     async def calls_within(self, seconds):
         before = self.calls
-        self.rivals.tick()
+        self.split_brain.tick()
         await asyncio.sleep(seconds)
         return self.calls - before
 
@@ -77,7 +77,7 @@ def test_a_group_may_yield_only_if_no_member_has_a_journal(run, tmp_path, journa
     async def main():
         async with member("a") as a, member("b") as b:
             for group in (a, b):
-                standing = host_of(group).forks.rivals.standing()
+                standing = host_of(group).forks.split_brain.standing()
                 assert (standing.may_give_way, standing.heard) == (may_give_way, 2)
 
     run(main())
@@ -92,13 +92,13 @@ def test_any_member_that_has_beaten_a_group_at_a_seed_calls_back_and_vouches_for
     member = Member("az")
     for _ in range(2):
         run(asyncio.sleep(module.CALL_BACK_S))
-        run(member.rivals.answered(SEED, answer(1), is_seed=True))
+        run(member.split_brain.answered(SEED, answer(1), is_seed=True))
     assert not member.has_yielded
-    standing = member.rivals.standing_for(SEED)
+    standing = member.split_brain.standing_for(SEED)
     assert (standing.related, bool(standing.awaited)) == (("other",), True)
     assert run(member.calls_within(module.CALL_BACK_S + module.DISPUTE_S)) > 1
     assert run(member.calls_within(2 * module.SEED_CALL_S)) == 0
-    assert member.rivals.standing_for(SEED).related == ()
+    assert member.split_brain.standing_for(SEED).related == ()
 
 
 @pytest.mark.parametrize(
@@ -117,19 +117,19 @@ def test_any_member_that_has_beaten_a_group_at_a_seed_calls_back_and_vouches_for
 )
 def test_a_member_yields_only_to_a_larger_related_group_that_can_admit_it(run, says, send_only, yields):
     member = Member("z", send_only=send_only)
-    run(member.rivals.answered(SEED, answer(**says), is_seed=True))
+    run(member.split_brain.answered(SEED, answer(**says), is_seed=True))
     assert member.has_yielded == yields
     assert all("to join the group of" in call.args[0].outdated for call in member.host.perform.call_args_list)
-    assert member.rivals.has_namesake == ("namesake" in says)
-    assert ("another process runs as m in the group of x," in member.rivals.conflict) == ("namesake" in says)
+    assert member.split_brain.has_duplicate_name == ("namesake" in says)
+    assert ("another process runs as m in the group of x," in member.split_brain.conflict) == ("namesake" in says)
 
 
 def test_a_conflict_ends_when_the_other_group_falls_silent(run):
     member = Member("a")
-    member.rivals.met("x", SEED)
+    member.split_brain.met("x", SEED)
     for is_reported in (True, True, False):
-        member.rivals.tick()
-        assert ("x belongs to another group" in member.rivals.conflict) == is_reported
+        member.split_brain.tick()
+        assert ("x belongs to another group" in member.split_brain.conflict) == is_reported
         run(asyncio.sleep(0.6 * module.DISPUTE_S))
 
 
@@ -137,8 +137,8 @@ def test_only_the_latest_callers_are_remembered(run):
     member = Member()
     addresses = [Address(f"host{number}", 7400) for number in range(module.SEARCHED_ADDRESSES + 2)]
     for address in addresses:
-        member.rivals.called_by(address, answer().standing)
-    assert (member.rivals.take_callers(), member.rivals.take_callers()) == (addresses[2:], [])
+        member.split_brain.called_by(address, answer().standing)
+    assert (member.split_brain.take_callers(), member.split_brain.take_callers()) == (addresses[2:], [])
 
 
 @pytest.mark.parametrize(
@@ -154,19 +154,19 @@ def test_only_the_latest_callers_are_remembered(run):
 )
 def test_a_bus_joins_a_beaten_group_that_stays_at_its_own_seed(run, is_bus, says, changes_group, yields):
     member = Member("az", is_bus=is_bus)
-    member.rivals.told_of(SEED, "other0")
+    member.split_brain.told_of(SEED, "other0")
     for number in range(3):
         assert not member.has_yielded
         group_id = f"other{number * changes_group}"
-        run(member.rivals.answered(SEED, answer(1, group_id=group_id, **says), is_seed=True))
-        run(asyncio.sleep(0.6 * module.RIVAL_S))
+        run(member.split_brain.answered(SEED, answer(1, group_id=group_id, **says), is_seed=True))
+        run(asyncio.sleep(0.6 * module.SPLIT_BRAIN_S))
     assert member.has_yielded == yields
 
 
 @pytest.mark.parametrize("is_bus", [False, True])
 def test_only_a_bus_promises_to_join_a_seed_that_cannot_dial_it(run, is_bus):
     member = Member("z", is_bus=is_bus)
-    assert run(member.rivals.join_loser(SEED, answer(1))) == member.has_yielded == is_bus
+    assert run(member.split_brain.join_loser(SEED, answer(1))) == member.has_yielded == is_bus
 
 
 @pytest.mark.parametrize(
@@ -177,6 +177,6 @@ def test_of_two_sides_that_have_evicted_each_other_the_smaller_bus_yields(run, i
     member = Member("yz", is_bus=is_bus)
     other = answer()
     other.standing = GroupStanding("own", True, heard, (), bus_rank=bus_rank)
-    needs_no_operator = run(member.rivals.settle(SEED, other))
+    needs_no_operator = run(member.split_brain.settle(SEED, other))
     assert (member.has_yielded, needs_no_operator) == (yields, bool(is_bus or bus_rank))
-    assert member.rivals.outnumbers(other) == bool(is_bus and bus_rank and not yields)
+    assert member.split_brain.outnumbers(other) == bool(is_bus and bus_rank and not yields)

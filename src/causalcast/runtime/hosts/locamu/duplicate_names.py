@@ -1,4 +1,4 @@
-"""`Namesakes` keeps two trees from merging while each has a running node with the same name.
+"""`DuplicateNames` keeps two trees from merging while each has a running node with the same name.
 
 A duplicate name proves that the trees are different deployments, whatever their `join` lists say. For example,
 production's root dies, and its address goes to the root of staging, which has the same names. Production's nodes dial
@@ -18,7 +18,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model.roster import member_name
-from causalcast.protocols.deployments import namesake_reason, twin_conflict
+from causalcast.protocols.deployments import duplicate_name_reason, twin_conflict
 from causalcast.runtime.limits import DISPUTE_S
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ LISTED_NAMES: Final = 16
 """The most near nodes that a `Locate` query lists; the first ones by name are chosen."""
 
 
-class Namesakes:
+class DuplicateNames:
     """Detects a name that runs both in this tree and in another, when querying or queried.
 
     Each call is O(near nodes).
@@ -83,7 +83,7 @@ class Namesakes:
             if member_name(each) == name:
                 host.liveness.probe(each)
         if time.monotonic() - self._met_at > DISPUTE_S:
-            host.log(logging.WARNING, namesake_reason(peer, name))
+            host.log(logging.WARNING, duplicate_name_reason(peer, name))
         self._met_at = time.monotonic()
 
     def _running(self) -> dict[str, int]:

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-RIVAL_S: Final = 20.0
+SPLIT_BRAIN_S: Final = 20.0
 """How long a bus in a split brain waits for the other group on its list to rejoin, before it rejoins that group.
 
 The other group may be unable to dial this group, as with NAT, while this direction is known to work.
@@ -45,7 +45,7 @@ class Claimant(NamedTuple):
     """A tie-breaker that differs between the two groups of a split brain."""
 
 
-def gives_way(own: Claimant, other: Claimant) -> bool:
+def loses_split_brain(own: Claimant, other: Claimant) -> bool:
     """Return whether the group `own` loses the split brain, and so must discard its history and join `other`."""
     if own.must_stay:
         return False

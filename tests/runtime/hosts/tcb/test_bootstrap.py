@@ -13,8 +13,8 @@ from tests.runtime.internals import dialling_host, with_store_options
 BOTH = ["a:7400", "b:7400"]
 
 
-def member(name, *, founding=False, **options):
-    return with_store_options(causalcast.open(name, listen=f"{name}:7400", **options), founding=founding)
+def member(name, *, bootstraps=False, **options):
+    return with_store_options(causalcast.open(name, listen=f"{name}:7400", **options), bootstraps=bootstraps)
 
 
 def play(story):
@@ -62,12 +62,12 @@ def test_a_founder_without_peers_names_none_in_its_log(caplog):
 
 def test_a_process_that_is_told_to_found_does_so_unless_a_member_answers():
     async def story(_):
-        async with member("a", join=BOTH, founding=True) as a:
+        async with member("a", join=BOTH, bootstraps=True) as a:
             assert a.status().members == ("a",)
             with pytest.raises(
                 causalcast.JoinError, match="b was told to bootstrap a new group, but a group runs at a"
             ):
-                await member("b", join=BOTH, founding=True).__aenter__()
+                await member("b", join=BOTH, bootstraps=True).__aenter__()
 
     play(story)
 
@@ -93,7 +93,7 @@ def test_a_member_without_a_dispute_asks_a_vacant_seed_once_in_each_search(monke
     searches = 20
 
     async def story(network):
-        async with member("a", join=BOTH, founding=True):
+        async with member("a", join=BOTH, bootstraps=True):
             dials = record_dials(network, monkeypatch, "a", "b")
             await asyncio.sleep(searches * SEARCH_S)
             assert searches / 2 <= len(dials) <= searches

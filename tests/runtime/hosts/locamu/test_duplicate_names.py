@@ -3,7 +3,7 @@
 import asyncio
 
 import causalcast
-from causalcast.protocols.deployments import PATIENCE_S
+from causalcast.protocols.deployments import FOREIGN_GRACE_S
 from causalcast.testing import Cluster
 
 
@@ -20,7 +20,7 @@ def test_only_the_node_that_asks_reports_that_its_name_runs_in_both_trees(tmp_pa
             await old_root.close(0)
             other_root = await start("r", "other")
             namesake = await start("r.a", "reused", "other:7400")
-            await asyncio.sleep(2 * PATIENCE_S)  # For the first half, their lists keep the two nodes apart.
+            await asyncio.sleep(2 * FOREIGN_GRACE_S)  # For the first half, their lists keep the two nodes apart.
             assert "another process runs as r.a" in orphan.status().conflict
             assert not namesake.status().conflict
             assert [each.status().phase for each in (orphan, other_root, namesake)] == ["member"] * 3

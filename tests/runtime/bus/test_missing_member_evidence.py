@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast import MembershipChanged
-from causalcast.runtime.bus.absentees import GIVEN_UP, LONG_EVICTED_S, Absentees
+from causalcast.runtime.bus.missing_members import LONG_EVICTED_S, MAX_MISSING, MissingMembers
 from causalcast.runtime.limits import MISSED_S
 from tests.runtime.bus.scripted_member import Peer, ScriptedMember, address
 
@@ -17,17 +17,17 @@ UNKNOWN = False, False
 
 
 class Observer:
-    """The `Absentees` of one bus, with the events that change its member."""
+    """The `MissingMembers` of one bus, with the events that change its member."""
 
     def __init__(self, monkeypatch):
         self.now = 1000.0
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         self.member = ScriptedMember()
-        self.absentees = Absentees()
+        self.missing_members = MissingMembers()
         self.terminated = set()
 
     def note(self, **fields):
-        self.absentees.note(MembershipChanged(**fields), self.member)
+        self.missing_members.note(MembershipChanged(**fields), self.member)
 
     def join(self, *names, at=None):
         self.member.others |= {name: Peer(address(at or name)) for name in names}
@@ -53,13 +53,13 @@ class Observer:
 
     def verdicts(self):
         arguments = self.member, SimpleNamespace(refuses=self.refuses), self.terminated.__contains__
-        return self.absentees.have_all_ended(*arguments), self.absentees.seem_to_have_ended(*arguments)
+        return self.missing_members.have_all_ended(*arguments), self.missing_members.seem_to_have_ended(*arguments)
 
     def missed(self):
         """Return whom the bus would name if it were the last to close."""
         for name in self.member.reachable():
             self.member.others[name].is_leaving = True
-        return self.absentees.watch_close(self.member, waits=True)()
+        return self.missing_members.watch_close(self.member, waits=True)()
 
 
 @pytest.fixture
@@ -180,7 +180,7 @@ def test_a_repeated_eviction_does_not_bring_back_a_member_that_was_taken_for_dea
 
 @pytest.mark.parametrize("is_together", [False, True])
 def test_only_the_latest_absentees_are_remembered(bus, is_together):
-    names = [f"m{number}" for number in range(GIVEN_UP + 3)]
+    names = [f"m{number}" for number in range(MAX_MISSING + 3)]
     bus.join(*names)
     for some in [names] if is_together else ([name] for name in names):
         bus.member.others |= {name: Peer(None, "silent") for name in names if name in bus.member.others}
@@ -211,7 +211,7 @@ def test_the_last_bus_names_the_silent_the_second_group_and_the_seeds_that_may_r
 def test_a_bus_is_the_last_unless_a_member_that_stays_answers_its_close(bus, peers, waits, missed):
     bus.join("b", *"xy"[: len(peers)])
     bus.silence("b")
-    missed_by_last = bus.absentees.watch_close(bus.member, waits=waits)
+    missed_by_last = bus.missing_members.watch_close(bus.member, waits=waits)
     bus.now += 2
     for name, conduct in zip("xy", peers, strict=False):
         bus.member.others[name].is_leaving = conduct == "leaves"
@@ -230,4 +230,4 @@ def test_a_member_that_has_joined_during_the_partition_without_a_backlog_forward
     bus.silence("b", "c")
     bus.member.others["b"].heard_s = heard_s
     is_last = heard_s == 15 and not has_backlog
-    assert bus.absentees.watch_close(bus.member, waits=True)() == ({"b", "c"} if is_last else set())
+    assert bus.missing_members.watch_close(bus.member, waits=True)() == ({"b", "c"} if is_last else set())

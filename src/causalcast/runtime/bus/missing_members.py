@@ -1,4 +1,4 @@
-"""`Absentees` tracks the members that vanished without a graceful shutdown, and the evidence that they terminated.
+"""`MissingMembers` tracks the members that vanished without a graceful shutdown, and the evidence that they terminated.
 
 A bus whose messages nobody has acknowledged may stop waiting only if no member is left that could lack them. A closed
 connection does not prove that, since a proxy closes connections too. The following evidence counts:
@@ -36,24 +36,24 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.address import Address
     from causalcast.runtime.transport.port_probes import PortProbes
 
-GIVEN_UP: Final = 64
+MAX_MISSING: Final = 64
 """The most evicted members, and the most unreachable members, that a bus remembers. The latest are kept."""
 LONG_EVICTED_S: Final = 600.0
 """The time since an eviction after which the missing member no longer makes `close` raise an error."""
 
 
-class _Absentee(NamedTuple):
+class _MissingMember(NamedTuple):
     address: Address | None
     evicted_s: float | None
     """The seconds since the member was evicted, or `None` if it is not evicted."""
 
 
-class Absentees:
+class MissingMembers:
     """Tracks the members that a bus has evicted or cannot reach, to decide whether they have terminated."""
 
     def __init__(self) -> None:
         self._silent: list[ProcessId] = []
-        self._given_up: dict[ProcessId, float] = {}
+        self._evicted_at: dict[ProcessId, float] = {}
         """The members that were evicted while unreachable, each with the time of its eviction."""
         self._addresses: dict[ProcessId, Address | None] = {}
         """The last listening addresses of the unreachable and the evicted members."""
@@ -68,23 +68,25 @@ class Absentees:
     def note(self, event: MembershipChanged, host: BaseHost) -> None:
         """Update the unreachable and evicted members from a membership event. This costs O(members)."""
         now = time.monotonic()
-        given_up = self._given_up
-        if self._side > len(given_up):
+        evicted_at = self._evicted_at
+        if self._side > len(evicted_at):
             # In the larger partition, forget evicted members after `MISSED_S`. Otherwise one crash would make every
             # later `close` log a warning.
-            given_up = {name: at for name, at in given_up.items() if now - at < MISSED_S}
-        given_up |= {name: now for name in event.evicted if name in self._silent}
+            evicted_at = {name: at for name, at in evicted_at.items() if now - at < MISSED_S}
+        evicted_at |= {name: now for name in event.evicted if name in self._silent}
         silent = [name for name in (*self._silent, *event.silent) if name not in event.evicted]
         # A restarted process may join before or after its predecessor is reported as unreachable.
         heard = host.liveness.peers.reachable()
         returned = set(map(member_name, (*event.joined, *event.back, *event.left, *heard)))
-        self._given_up = {name: at for name, at in [*given_up.items()][-GIVEN_UP:] if member_name(name) not in returned}
-        self._silent = [name for name in silent[-GIVEN_UP:] if member_name(name) not in returned]
-        absent = (*self._silent, *self._given_up)
+        self._evicted_at = {
+            name: at for name, at in [*evicted_at.items()][-MAX_MISSING:] if member_name(name) not in returned
+        }
+        self._silent = [name for name in silent[-MAX_MISSING:] if member_name(name) not in returned]
+        absent = (*self._silent, *self._evicted_at)
         self._addresses = {name: self._addresses.get(name) or host.membership.address_of(name) for name in absent}
-        if self._given_up:
+        if self._evicted_at:
             taken = {host.settings.own_address, *map(host.membership.address_of, heard)} - {None}
-            self._given_up = {name: at for name, at in self._given_up.items() if self._addresses[name] not in taken}
+            self._evicted_at = {name: at for name, at in self._evicted_at.items() if self._addresses[name] not in taken}
         self._side = 1 + len(heard)
         if not host.departure.gives_joiners_its_backlog:
             self._joined_at |= dict.fromkeys(map(member_name, event.joined), now)
@@ -96,7 +98,7 @@ class Absentees:
             type, host.inbox.queue
         ):
             return False
-        unproved = [each for name, each in self._absentees(host).items() if not has_ended(name)]
+        unproved = [each for name, each in self._missing(host).items() if not has_ended(name)]
         # Probe every port without short-circuiting, since `seem_to_have_ended` needs the results later.
         refusals = [probes.refuses(each.address) and each.evicted_s is not None for each in unproved]
         return all(refusals)
@@ -108,16 +110,16 @@ class Absentees:
         """
         return not any(map(host.liveness.is_connected, host.departure.recipients)) and all(
             has_ended(name) or probes.refuses(each.address) or (each.evicted_s or 0) > LONG_EVICTED_S
-            for name, each in self._absentees(host).items()
+            for name, each in self._missing(host).items()
         )
 
-    def _absentees(self, host: BaseHost) -> dict[ProcessId, _Absentee]:
+    def _missing(self, host: BaseHost) -> dict[ProcessId, _MissingMember]:
         now = time.monotonic()
-        evicted = {name: _Absentee(self._addresses[name], now - at) for name, at in self._given_up.items()}
+        evicted = {name: _MissingMember(self._addresses[name], now - at) for name, at in self._evicted_at.items()}
         apart = {**{str(address): address for address in host.mesh.unreached_seeds}, **host.membership.split_off}
-        evicted |= {name: _Absentee(address, 0.0) for name, address in apart.items()}
+        evicted |= {name: _MissingMember(address, 0.0) for name, address in apart.items()}
         return evicted | {
-            name: _Absentee(host.membership.address_of(name), host.membership.evicted_s(name))
+            name: _MissingMember(host.membership.address_of(name), host.membership.evicted_s(name))
             for name in host.departure.recipients
         }
 
@@ -135,7 +137,7 @@ class Absentees:
             peer for peer in host.liveness.peers.reachable() if self._joined_at.get(member_name(peer), cut_at) <= cut_at
         ]
         seeds = (str(address) for address, has_refused in host.mesh.unreached_seeds.items() if not has_refused)
-        missed = {*missing, *self._given_up, *host.membership.split_off, *seeds}
+        missed = {*missing, *self._evicted_at, *host.membership.split_off, *seeds}
 
         def missed_by_last() -> set[ProcessId]:
             staying = [peer for peer in heard if not host.departure.is_known_to_leave(peer)]

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from causalcast import MembershipChanged
-from causalcast.runtime.bus.absentees import Absentees
+from causalcast.runtime.bus.missing_members import MissingMembers
 
 LONE_HOST = SimpleNamespace(
     liveness=SimpleNamespace(peers=SimpleNamespace(reachable=tuple)),
@@ -27,7 +27,7 @@ LONE_HOST = SimpleNamespace(
     ids=", ".join,
 )
 def test_only_a_member_that_was_evicted_while_silent_and_has_not_returned_is_missed(changes, missed):
-    absentees = Absentees()
+    missing_members = MissingMembers()
     for change in changes:
-        absentees.note(MembershipChanged(**{change: ("a",)}), LONE_HOST)
-    assert absentees.watch_close(LONE_HOST, waits=True)() == missed
+        missing_members.note(MembershipChanged(**{change: ("a",)}), LONE_HOST)
+    assert missing_members.watch_close(LONE_HOST, waits=True)() == missed

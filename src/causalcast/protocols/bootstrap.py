@@ -45,18 +45,18 @@ class Seeker(NamedTuple):
     """The incarnation number, which breaks the tie between two bootstrap candidates with one name."""
 
 
-class Founding(NamedTuple):
+class BootstrapDecision(NamedTuple):
     """A process's decision on who bootstraps the group, after one round of replies from its seed addresses."""
 
     founder: str
     """The name of the best candidate to bootstrap the group; empty if no process that replied can bootstrap it."""
     claims: bool
     """Whether this process announces in its replies from now on that it will bootstrap the group."""
-    founds: bool
+    bootstraps: bool
     """Whether this process bootstraps the group now."""
 
 
-def who_founds(seekers: Collection[Seeker], *, all_have_answered: bool) -> Founding:
+def who_bootstraps(seekers: Collection[Seeker], *, all_have_answered: bool) -> BootstrapDecision:
     """Decide who bootstraps the group, from one round of replies in which no existing member has answered.
 
     `all_have_answered` says whether `seekers` has a reply from every address of the `join` list.
@@ -64,6 +64,8 @@ def who_founds(seekers: Collection[Seeker], *, all_have_answered: bool) -> Found
     able = [each for each in seekers if each.can_found]
     first = min(able, key=lambda each: (each.send_only, each.name, each.incarnation), default=None)
     if first is None:
-        return Founding("", claims=False, founds=False)
-    has_rival = any(each.claims and not each.is_me for each in seekers)
-    return Founding(first.name, claims=first.is_me, founds=first.is_me and all_have_answered and not has_rival)
+        return BootstrapDecision("", claims=False, bootstraps=False)
+    has_other_claim = any(each.claims and not each.is_me for each in seekers)
+    return BootstrapDecision(
+        first.name, claims=first.is_me, bootstraps=first.is_me and all_have_answered and not has_other_claim
+    )

@@ -1,4 +1,4 @@
-"""In a large hypercube a member connects to few others, and `Rumours` floods what the missing connections would show.
+"""`LivenessGossip` floods news of members' liveness, since a member of a large hypercube connects to few others.
 
 A member keeps connections to its log2(n) neighbours, the first trusted member of each cluster. Any other connection is
 made when it is needed and closed after 30 s without use, so each member must still be able to reach every other.
@@ -57,7 +57,7 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
     """Unused. It keeps the positions of the other fields."""
 
 
-def with_rumours(stack: Stack) -> Stack:
+def with_liveness_gossip(stack: Stack) -> Stack:
     """Return `stack` as the members of a large group run it."""
     stack = deployed(stack, is_sparse=True) if Known in stack.wire_types else stack
     return replace(stack, wire_types=(*stack.wire_types, Rumour))
@@ -74,7 +74,7 @@ def report_two_incarnations(host: DurableHost, peer: ProcessId) -> None:
     host.log(logging.ERROR, f"{harm}: start all members afresh")
 
 
-class Rumours:
+class LivenessGossip:
     """Floods membership gossip in a large hypercube, and chooses which connections one member keeps."""
 
     def __init__(self, host: DurableHost, mesh: SparseMesh, detector: Detector) -> None:
@@ -110,7 +110,7 @@ class Rumours:
             peer: link.incarnation for peer, link in self._links.items() if link.incarnation and not link.epoch
         }
         self._mesh.neighbours = cube_of(self._host).neighbours
-        self._ticking = self._loop.call_later(SUSPECT_S / DETECTIONS, self.look)
+        self._ticking = self._loop.call_later(SUSPECT_S / DETECTIONS, self.poll)
 
     def stop(self) -> None:
         """Stop polling."""
@@ -159,8 +159,8 @@ class Rumours:
             self._pass_on_silence(peer)
 
     def _hear(self, sender: ProcessId, rumour: Rumour) -> None:
-        if strangers := {*rumour.incarnations, *rumour.silent, *rumour.left} - self._host.roster.slots.keys():
-            raise ProtocolViolationError(f"{sender!r} refers to {min(strangers)!r}, which is not a member")
+        if unknown := {*rumour.incarnations, *rumour.silent, *rumour.left} - self._host.roster.slots.keys():
+            raise ProtocolViolationError(f"{sender!r} refers to {min(unknown)!r}, which is not a member")
         self.end_calm()
         for peer in rumour.incarnations.keys() - {self._host.name}:
             self._learn_incarnation(peer, rumour.incarnations[peer])
@@ -206,9 +206,9 @@ class Rumours:
         self._is_calm = False
         if self._ticking is not None:
             self._ticking.cancel()
-            self._ticking = self._loop.call_later(seconds, self.look)
+            self._ticking = self._loop.call_later(seconds, self.poll)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Apply reported departures, open and close connections as needed, and send the neighbours new gossip."""
         mesh = self._mesh
         silent = self._detector.silent
@@ -230,7 +230,7 @@ class Rumours:
         elif self._ticking is not None:
             self._is_calm = True
             self._ticking.cancel()
-            self._ticking = mesh.timers.call_within(NEXT_BEAT_S, self.look)
+            self._ticking = mesh.timers.call_within(NEXT_BEAT_S, self.poll)
         self._host.flow.on_no_room()
 
     def has_called_all(self) -> bool:

@@ -1,4 +1,4 @@
-"""`Foreigners` limits how long a configured seed may refuse this member as part of another deployment.
+"""`ForeignSeeds` limits how long a configured seed may refuse this member as part of another deployment.
 
 See `protocols.deployments` for the rule.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from causalcast.protocols.deployments import PATIENCE_S, ListedForeigners
+from causalcast.protocols.deployments import FOREIGN_GRACE_S, ForeignAddresses
 from causalcast.runtime.transport.frames import FOREIGN
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.transport.names import MemberNames
 
 
-class Foreigners:
+class ForeignSeeds:
     """Tracks the configured addresses that refuse this member because it seems to be of another deployment.
 
     An address counts only while an entry of `join` or `peers` resolves to it. A dial may also reach the former address
@@ -32,7 +32,7 @@ class Foreigners:
         self._names = names
         self._reached: dict[Address, str] = {}
         """For each of the `entries`, the IP address from which the last answer came."""
-        self._refusals = ListedForeigners()
+        self._refusals = ForeignAddresses()
         self._loop = asyncio.get_running_loop()
         self._overruling: asyncio.TimerHandle | None = None
 
@@ -49,8 +49,8 @@ class Foreigners:
     def answered(self, address: Address, host: str, refusal: LinkError | None) -> None:
         """Record how `host` answered a dial of `address`, and override a lasting refusal as another deployment.
 
-        The member's hellos then omit the deployment digest for `PATIENCE_S`, during which the groups merge or resolve
-        their split brain.
+        The member's hellos then omit the deployment digest for `FOREIGN_GRACE_S`, during which the groups merge or
+        resolve their split brain.
         """
         if address in self.entries:
             self._reached[address] = host
@@ -59,7 +59,7 @@ class Foreigners:
         elif self._refusals.found_at(address, refusal.reason, self._loop.time()):
             self.stop()
             self._deployment.is_overruled = True
-            self._overruling = self._loop.call_later(PATIENCE_S, self.stop)
+            self._overruling = self._loop.call_later(FOREIGN_GRACE_S, self.stop)
 
     def stop(self) -> None:
         """End the override, so that members of other deployments are again recognized by their address lists."""

@@ -3,7 +3,7 @@
 A second group arises when all members on the `join` list (the *seeds*) restart without journals while other members
 keep running. So a group that has no member at any seed keeps calling its seeds. A process that is about to bootstrap a
 group first listens for such a call, and joins the caller's group instead (`seed_lines`). If there are two groups
-nevertheless, which is a split brain, `protocols.giving_way` decides, and these calls also lead the members of the
+nevertheless, which is a split brain, `protocols.split_brain` decides, and these calls also lead the members of the
 losing group into the winning group.
 
 All that holds only between *related* groups, which belong to one deployment, since a member of another deployment may
@@ -15,7 +15,7 @@ has lost a split brain there. Each other process there has its own delay. A proc
 recognized by its name. But if the group has never had that name, the process may take a new name at each start, such as
 a container's host name. Then any next start without a list is vouched for, or it would never join.
 
-If the group at a bus's seed has lost a split brain and not rejoined for `RIVAL_S`, as with NAT, the bus joins it.
+If the group at a bus's seed has lost a split brain and not rejoined for `SPLIT_BRAIN_S`, as with NAT, the bus joins it.
 
 No member moves to a group in which its own name is running. That proves two deployments, whatever their lists say.
 
@@ -34,11 +34,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec.structs import replace
 
 from causalcast.model.roster import member_name
-from causalcast.protocols.deployments import ListedForeigners, namesake_reason, twin_conflict
-from causalcast.protocols.giving_way import RIVAL_S, Claimant, gives_way
-from causalcast.runtime.journal.inputs import Ousted
+from causalcast.protocols.deployments import ForeignAddresses, duplicate_name_reason, twin_conflict
+from causalcast.protocols.split_brain import SPLIT_BRAIN_S, Claimant, loses_split_brain
+from causalcast.runtime.journal.inputs import RemovalNoticed
 from causalcast.runtime.limits import ASK_S, CALL_BACK_S, DISPUTE_S, SEARCHED_ADDRESSES, SEED_CALL_S, SESSIONS
-from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, AskRival, GroupStanding, start_of
+from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, GroupStanding, ProbeOtherGroup, start_of
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.runtime.transport.identity import is_replaceable
 
@@ -83,7 +83,7 @@ def _remember[K](latest: dict[K, float], key: K) -> None:
         del latest[next(iter(latest))]
 
 
-class Rivals:
+class SplitBrainResolver:
     """Detects and resolves split brains, by tracking members of second groups and by querying the seeds."""
 
     def __init__(self, host: MemberCore, *, holds_a_seed: Callable[[], bool], ask_seeds: Callable[[], None]) -> None:
@@ -101,18 +101,18 @@ class Rivals:
         """Addresses of other groups' members that list this process as a seed, or won a split brain against a peer."""
         self._related: dict[str, float] = {}
         """The ids of the latest other groups known to be of this deployment, each with when it was last seen."""
-        self._at_seeds = ListedForeigners()
+        self._at_seeds = ForeignAddresses()
         """The seeds at which a second group answers that is not yet known to belong to this deployment."""
         self._seed_holders: dict[Address, _SeedHolder] = {}
         """The second group's member at each seed. After losing a split brain, it stays until a member answers there."""
-        self._namesake_met_at = -math.inf
+        self._duplicate_met_at = -math.inf
         """When this member last refused to join another group because one name was running in both groups."""
-        self._awaited_rival = ("", 0.0, 0.0)
+        self._awaited_group = ("", 0.0, 0.0)
         """The id of the last group that has lost a split brain to this bus, and when it has first and last answered."""
         self._twin = ""
         self._twin_met_at = -math.inf
         """The last member of another group that reported this member's name as running there too, and when."""
-        self._fellows_told_at = -math.inf
+        self._peers_told_at = -math.inf
         """When any member last told this group to query a member of a second group."""
         self._calling: asyncio.Task[None] | None = None
         self._beaten: dict[Address, float] = {}
@@ -122,14 +122,14 @@ class Rivals:
         """
 
     @property
-    def has_namesake(self) -> bool:
+    def has_duplicate_name(self) -> bool:
         """Whether another group has recently answered that it has a running member with this member's name."""
         return time.monotonic() - self._twin_met_at <= DISPUTE_S
 
     @property
     def conflict(self) -> str:
         """A description of the split brain for operators, or empty if no second group is known."""
-        if self.has_namesake:
+        if self.has_duplicate_name:
             return twin_conflict(self._twin, member_name(self._host.name))
         return self._describe(min(self.heard.values())[0]) if self.heard else ""
 
@@ -137,13 +137,13 @@ class Rivals:
         """Return the addresses of the recently seen members of second groups that belong to this deployment."""
         return {name: address for address, (name, _) in self.heard.items() if address in self._related_at}
 
-    def _describe(self, rival: ProcessId) -> str:
-        return (_ANOTHER_GROUP if self._host.settings.policy.has_operator else _ANOTHER_BUS).format(rival)
+    def _describe(self, other: ProcessId) -> str:
+        return (_ANOTHER_GROUP if self._host.settings.policy.has_operator else _ANOTHER_BUS).format(other)
 
     def standing(self) -> GroupStanding:
         """Return this member's summary of its group, which decides who wins a split brain. It costs O(members)."""
         mesh = self._mesh
-        others = self._host.protocol.listened()
+        others = self._host.protocol.active_members()
         bus_rank = min((self._host.name, *others)) if self._host.liveness.needs_no_majority else ""
         if self._is_lone_founder():
             may_give_way = not self._host.membership.has_stored_writes
@@ -206,8 +206,8 @@ class Rivals:
         return not self._holds_a_seed()
 
     def _is_calling_due(self) -> bool:
-        awaits_rival = any(time.monotonic() - found_at < CALL_BACK_S for found_at in self._beaten.values())
-        return self._host.membership.is_member and (awaits_rival or self._must_call())
+        awaits_other_group = any(time.monotonic() - found_at < CALL_BACK_S for found_at in self._beaten.values())
+        return self._host.membership.is_member and (awaits_other_group or self._must_call())
 
     async def _call_seeds(self) -> None:
         while self._is_calling_due():
@@ -256,7 +256,7 @@ class Rivals:
 
     def told_of(self, address: Address, group_id: str) -> None:
         """Record that a peer has lost a split brain to the group at `address`, and is telling all members."""
-        self._fellows_told_at = time.monotonic()
+        self._peers_told_at = time.monotonic()
         _remember(self._callers, address)
         if group_id:
             _remember(self._related, group_id)
@@ -275,7 +275,7 @@ class Rivals:
             name = answer.identity if self._knows_name_of(answer.identity) else ANY_NAME
             start = start_of(name, answer.standing.join_list)
             self._found_at_seed(address, _SeedHolder(answer.group_id, start))
-        has_stayed = self._mesh.foreigners.is_listed(address) and self._at_seeds.found_at(address, "", now)
+        has_stayed = self._mesh.foreign_seeds.is_listed(address) and self._at_seeds.found_at(address, "", now)
         if not (has_stayed or self.is_related(answer)):
             return
         _remember(self._related, answer.group_id)
@@ -283,17 +283,17 @@ class Rivals:
         self._note_own_name(answer)
         own = _claimant(self.standing())
         other = _claimant(answer.standing)
-        if is_seed and gives_way(other, own):
+        if is_seed and loses_split_brain(other, own):
             _remember(self._beaten, address)
             if self._has_outstayed(answer, own) and await self.join_loser(address, answer):
                 return
         # Move only to a group with a compatible kind of state. Another would refuse this member, which would then
         # bootstrap a group once more.
-        if gives_way(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
+        if loses_split_brain(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
             why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
             # A member that bootstrapped alone is forced, as by `resync`, so that its next start with its journal copies
             # the other group's state.
-            await self._give_way(address, answer, why, forced=own.is_lone_founder)
+            await self._yield_to(address, answer, why, forced=own.is_lone_founder)
 
     async def join_loser(self, address: Address, answer: PeerAnswer) -> bool:
         """Rejoin through a seed that has lost a split brain but cannot dial this bus. Return whether that may work."""
@@ -303,11 +303,11 @@ class Rivals:
             and host.liveness.needs_no_majority
             and answer.state == host.settings.takes
         ):
-            await self._give_way(address, answer, "that group seems unable to connect to this one")
+            await self._yield_to(address, answer, "that group seems unable to connect to this one")
         return may_work
 
     def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
-        """Record that a seed's group has lost a split brain, and return whether it has not rejoined for `RIVAL_S`."""
+        """Record that a seed's group has lost a split brain, and return whether it is `SPLIT_BRAIN_S` overdue."""
         assert answer.standing is not None
         # Another deployment at a seed's address has no reason to rejoin, so its staying there proves nothing.
         shares_list = not set(self._join_list).isdisjoint(answer.standing.join_list)
@@ -315,11 +315,11 @@ class Rivals:
         if own.must_stay or not (is_own_seed and self._host.liveness.needs_no_majority):
             return False
         now = time.monotonic()
-        group_id, since, last = self._awaited_rival
-        if group_id != answer.group_id or now - last > RIVAL_S:
+        group_id, since, last = self._awaited_group
+        if group_id != answer.group_id or now - last > SPLIT_BRAIN_S:
             since = now
-        self._awaited_rival = answer.group_id, since, now
-        return now - since >= RIVAL_S
+        self._awaited_group = answer.group_id, since, now
+        return now - since >= SPLIT_BRAIN_S
 
     def outnumbers(self, answer: PeerAnswer) -> bool:
         """Return whether both partitions are buses, and this one is larger than that of the answering member."""
@@ -348,8 +348,8 @@ class Rivals:
         theirs = (
             Claimant(False, not other.bus_rank, other.heard, other.bus_rank) if other else Claimant(False, True, 1, "")
         )
-        if gives_way(mine, theirs):
-            await self._give_way(address, answer, "the two groups have evicted each other")
+        if loses_split_brain(mine, theirs):
+            await self._yield_to(address, answer, "the two groups have evicted each other")
         return not (mine.must_stay and theirs.must_stay)
 
     def has_a_name_twice(self, answer: PeerAnswer) -> bool:
@@ -362,15 +362,17 @@ class Rivals:
         host = self._host
         mesh = self._mesh
         name = member_name(answer.identity)
-        holders = (each for each in host.protocol.listened() if member_name(each) == name and mesh.is_connected(each))
+        holders = (
+            each for each in host.protocol.active_members() if member_name(each) == name and mesh.is_connected(each)
+        )
         if answer.namesake is not None:
             name = member_name(host.name)
             self._note_own_name(answer)
         elif all(mesh.book.incarnation(each) == answer.incarnation for each in holders):
             return False
-        if time.monotonic() - self._namesake_met_at > DISPUTE_S:
-            host.log(logging.WARNING, namesake_reason(answer.identity, name))
-        self._namesake_met_at = time.monotonic()
+        if time.monotonic() - self._duplicate_met_at > DISPUTE_S:
+            host.log(logging.WARNING, duplicate_name_reason(answer.identity, name))
+        self._duplicate_met_at = time.monotonic()
         return True
 
     def _note_own_name(self, answer: PeerAnswer) -> None:
@@ -378,26 +380,26 @@ class Rivals:
             self._twin = answer.identity
             self._twin_met_at = time.monotonic()
 
-    async def _give_way(self, address: Address, rival: PeerAnswer, why: str, *, forced: bool = False) -> None:
+    async def _yield_to(self, address: Address, other: PeerAnswer, why: str, *, forced: bool = False) -> None:
         """End this member after a lost split brain, and tell its peers to check too, so it does not rejoin them."""
         host = self._host
         mesh = self._mesh
-        if self.has_a_name_twice(rival):
+        if self.has_a_name_twice(other):
             return
-        if time.monotonic() - self._fellows_told_at > DISPUTE_S:
-            self._fellows_told_at = time.monotonic()
-            request = AskRival(*address, rival.group_id)
-            fellows = (mesh.address_of(name) for name in host.protocol.listened() if mesh.is_connected(name))
-            if told := [self._tell(fellow, request) for fellow in filter(None, fellows)]:
+        if time.monotonic() - self._peers_told_at > DISPUTE_S:
+            self._peers_told_at = time.monotonic()
+            request = ProbeOtherGroup(*address, other.group_id)
+            peers = (mesh.address_of(name) for name in host.protocol.active_members() if mesh.is_connected(name))
+            if told := [self._tell(peer, request) for peer in filter(None, peers)]:
                 await asyncio.gather(*told)
         if host.membership.is_member:
-            ending = f"it has left its group to join the group of {rival.identity}, since {why}"
+            ending = f"it has left its group to join the group of {other.identity}, since {why}"
             if count := host.protocol.delivered(host.name):
                 ending += f"; that group may lack any of its {count:,} messages"
-            host.perform(Ousted(ending, rival.identity, (address.host, address.port), forced))
+            host.perform(RemovalNoticed(ending, other.identity, (address.host, address.port), forced))
 
-    async def _tell(self, fellow: Address, request: AskRival) -> None:
+    async def _tell(self, peer: Address, request: ProbeOtherGroup) -> None:
         # A peer that misses the request finds the other group later, at a seed.
         with contextlib.suppress(LinkError, TimeoutError):
-            async with asyncio.timeout(ASK_S), self._mesh.rpc(fellow, request) as rpc:
+            async with asyncio.timeout(ASK_S), self._mesh.rpc(peer, request) as rpc:
                 await rpc.read(ANSWER)

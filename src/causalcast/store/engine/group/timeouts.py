@@ -24,7 +24,7 @@ redis-py repeats a command after 5 s without a reply, which is the default of th
 """
 LAST_SHARE: Final = 1 / 8
 """In this last share of its time a write is not sent any more, since its client would be left in doubt."""
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 """How often a wait looks at the links. A quicker answer costs no look, and no probe."""
 BULK_BYTES: Final = 64 * 1024
 """So many bytes take a slow link longer than its round trip."""
@@ -66,7 +66,7 @@ async def timeout(
     latest = deadline + MAX_EXTENSION_S
     timer: asyncio.TimerHandle
 
-    def look() -> None:
+    def poll() -> None:
         nonlocal deadline, timer
         now = loop.time()
         if is_sending is not None and is_sending():
@@ -75,12 +75,12 @@ async def timeout(
             deadline = max(deadline, now + extension)
         deadline = min(deadline, latest)
         if deadline - now > _TIMER_SLACK_S:
-            timer = loop.call_at(min(now + LOOK_S, deadline), look)
+            timer = loop.call_at(min(now + POLL_INTERVAL_S, deadline), poll)
         else:
             limit.reschedule(now)
 
     async with asyncio.timeout(None) as limit:
-        timer = loop.call_later(min(LOOK_S, seconds), look)
+        timer = loop.call_later(min(POLL_INTERVAL_S, seconds), poll)
         try:
             yield
         finally:
