@@ -1,7 +1,5 @@
 """A real browser without a window."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

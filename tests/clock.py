@@ -12,8 +12,6 @@ While `run` runs, `time.monotonic` shows this clock; the time of day stays real.
 with a loop of their own are not seen: their tests need `asyncio.run`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

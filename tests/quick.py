@@ -3,8 +3,6 @@
 Spark's JVM and the browser are child processes too.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests import child_starts

@@ -6,8 +6,6 @@ or long by chance. In every other run some jobs of the journal's thread are late
 are not affected.
 """
 
-from __future__ import annotations
-
 import random
 import time
 

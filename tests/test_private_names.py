@@ -1,7 +1,5 @@
 """No test patches a private name by a string, which ruff's rule on private attributes does not see."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,10 +1,12 @@
-"""A member's start imports only what that member needs."""
+"""Each entry point imports only what it needs."""
 
 import re
 import subprocess
 import sys
 from importlib import metadata
 from pathlib import Path
+
+import pytest
 
 import causalcast
 from causalcast.runtime.api import launch
@@ -35,3 +37,32 @@ def test_a_cluster_has_imported_every_host_before_a_member_starts():
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert late
     assert {*late} <= {*done.stdout.split()}
+
+
+MAX_OWN_MODULES = {
+    "import causalcast": 15,
+    "import causalcast.audit": 20,
+    "import causalcast.lab": 16,
+    "import causalcast.trace": 19,
+    "import causalcast.pytest_plugin": 16,
+    "import causalcast.cli.app": 30,
+    "import causalcast.simulation": 205,
+    "from causalcast import Bus": 380,
+    "import causalcast.web.channels": 395,
+    "import causalcast.cli.members.node": 415,
+    "import causalcast.mqtt.server": 415,
+    "from causalcast.datatypes import Replica": 480,
+    "import causalcast.cli.store.command": 565,
+}
+"""How many modules of causalcast each entry point may load. Each bound leaves room for a few new modules."""
+
+HEAVY_LIBRARIES = {"pyspark", "pandas", "pyarrow", "matplotlib", "numpy", "prometheus_client"}
+
+
+@pytest.mark.parametrize(("statement", "bound"), MAX_OWN_MODULES.items())
+def test_an_entry_point_loads_a_bounded_number_of_modules(statement, bound):
+    program = f"{statement}; import sys; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    packages = [module.partition(".")[0] for module in done.stdout.split()]
+    assert 0 < packages.count("causalcast") <= bound
+    assert not HEAVY_LIBRARIES.intersection(packages)

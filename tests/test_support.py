@@ -1,7 +1,5 @@
 """The clock and the limits that other tests rely on."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

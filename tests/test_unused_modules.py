@@ -1,7 +1,5 @@
 """Every module of the product can be reached by imports from something that users or Spark start."""
 
-from __future__ import annotations
-
 import ast
 import json
 from pathlib import Path

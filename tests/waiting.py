@@ -1,7 +1,5 @@
 """Waiting in real time, for tests with child processes."""
 
-from __future__ import annotations
-
 import time
 
 PATIENCE_S = 90

@@ -7,25 +7,18 @@
 Kill one, and its browser goes on at the other. There is no login, so both listen on this machine only.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
 import json
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
-from websockets import ConnectionClosed, Origin
-from websockets.asyncio.server import serve
+from websockets import ConnectionClosed, Origin, Request, Response
+from websockets.asyncio.server import ServerConnection, serve
 
 from causalcast import CausalcastError, datatypes
-
-if TYPE_CHECKING:
-    from websockets import Request, Response
-    from websockets.asyncio.server import ServerConnection
 
 PATIENCE_S = 5
 """How long a server waits for writes that a browser has seen at the other one, and for the other to take its own."""

@@ -1,19 +1,14 @@
 """Causal order: `Fifo`, and a message also waits for what its broadcaster had taken."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 import fifo
 
-from causalcast.model import Delivered
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, Tag
-    from causalcast.protocols import BroadcastMessage, Port
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
+from causalcast.model import Delivered, Event, Tag
+from causalcast.protocols import BroadcastMessage, Port
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 
 
 class CausalMessage(fifo.FifoMessage, frozen=True, array_like=True, gc=False, tag=101):

@@ -1,18 +1,12 @@
 """FIFO: the messages of one member are delivered in the order in which it broadcast them."""
 
-from __future__ import annotations
+from typing import ClassVar
 
-from typing import TYPE_CHECKING, ClassVar
-
-from causalcast.model import Message, ProtocolViolationError, Tag
-from causalcast.protocols import BroadcastMessage, Stack
+from causalcast.model import Event, Message, ProcessId, ProtocolViolationError, Tag
+from causalcast.protocols import BroadcastMessage, Port, Stack, Timer
 from causalcast.protocols.dissemination import Direct
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import Ordering
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId
-    from causalcast.protocols import Port, Timer
 
 
 class FifoMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=100):

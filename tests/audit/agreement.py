@@ -1,15 +1,11 @@
 """Faulty histories, and the comparison of the audit with the oracle."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from tests.audit.executions import Execution, mutate
 from tests.audit.oracle import Contradiction, Oracle
-
-if TYPE_CHECKING:
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 Row = dict[str, Any]
 WITH_CAUSE = {"causal-order", "fifo-order", "missing-cause"}

@@ -1,18 +1,14 @@
 """Executions with carried clocks, and what they break."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import Any
 
 import pyarrow as pa
 from hypothesis import strategies as st
 
 from causalcast.audit.broadcasts.carried import stages
 from causalcast.trace.importers import ClockedEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _EVENTS = pa.schema(
     [

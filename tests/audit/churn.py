@@ -4,12 +4,8 @@ Members join, leave and come back; subscribe and unsubscribe; crash, with or wit
 membership decides is decided by the real order of events, which the audit never sees.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import random
+import random
+from typing import Any
 
 Row = dict[str, Any]
 Dot = tuple[str, int]

@@ -6,14 +6,15 @@ After a time-out the next test gets a new one: see `tests.timeouts`.
 With `CAUSALCAST_TEST_SPARK=connect` it is a session on a Connect server of its own. `-m spark` selects these tests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import pytest
+from pyspark.sql import SparkSession
 
 from benchmarks.spark_cluster import ON_LOOPBACK, connect_server
 from causalcast.audit.broadcasts.live import watcher
@@ -23,13 +24,7 @@ from tests.audit.foreign_traces import write_jsonl
 from tests.cli.command import main_in_process
 from tests.timeouts import has_timed_out
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
-
-    Command = Callable[..., tuple[int, str]]
+type Command = Callable[..., tuple[int, str]]
 
 ON_CONNECT = os.environ.get("CAUSALCAST_TEST_SPARK") == "connect"
 classic_only = pytest.mark.skipif(ON_CONNECT, reason="needs the Java of a classic session")

@@ -1,11 +1,7 @@
 """Random small histories: a correct execution, then a few faults."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import random
+import random
+from typing import Any
 
 Row = dict[str, Any]
 Dot = tuple[str, int]

@@ -1,14 +1,10 @@
 """Small converters from other systems' traces to ours."""
 
-from __future__ import annotations
-
 import json
 import re
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
 
 _KINDS = {"S": "broadcast", "D": "deliver", "T": "stable"}
 

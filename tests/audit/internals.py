@@ -1,7 +1,5 @@
 """The one module through which the tests of the audit and the trace reach private names."""
 
-from __future__ import annotations
-
 from causalcast.audit.reading import storage
 from causalcast.cli import app
 from causalcast.spark import javas, session, tuning

@@ -1,21 +1,16 @@
 """The audit on the local engine, which most tests use."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+import pyarrow as pa
 
 from causalcast.audit import pipeline
 from causalcast.audit.broadcasts import stages
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.logs.bundles import bundle
 from causalcast.audit.reading.reader import from_rows
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    import pyarrow as pa
-
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 run_audit = partial(pipeline.run_audit, engine="local")
 

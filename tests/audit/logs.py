@@ -1,7 +1,5 @@
 """Small logs, as rows and as lines."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

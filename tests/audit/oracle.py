@@ -3,8 +3,6 @@
 Shares nothing with the pipeline. Exponential care is not needed: histories have a few dozen rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A trace of several random histories."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Results of audits for the report to show."""
 
-from __future__ import annotations
-
 from causalcast.audit.report import (
     MEANINGS,
 )

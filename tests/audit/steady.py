@@ -1,16 +1,12 @@
 """Traces that grow: executions whose deliveries keep up with what is broadcast, and the order in which rows came."""
 
-from __future__ import annotations
-
 import itertools
-from typing import TYPE_CHECKING, Any
+import random
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 
 from tests.audit.executions import Dot, Execution, mutate
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 Row = dict[str, Any]
 

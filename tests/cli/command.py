@@ -1,7 +1,5 @@
 """The real command, in real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -10,17 +8,15 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import pytest
 
 from causalcast.cli import app
 from harness.processes import SyncChild
 from tests.waiting import PATIENCE_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 COMMAND = str(Path(sys.executable).with_name("causalcast"))
 ENVIRONMENT = os.environ | {"NO_COLOR": "1", "COLUMNS": "120"}

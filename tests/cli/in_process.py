@@ -1,7 +1,5 @@
 """The command in this process, where it shares the tests' imports and Spark session."""
 
-from __future__ import annotations
-
 import io
 import os
 from contextlib import redirect_stderr, redirect_stdout

@@ -1,12 +1,10 @@
 """`causalcast simulate`, `stacks` and `audit`: results on stdout, exit statuses as documented."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -16,9 +14,6 @@ from harness.processes import SyncChild
 from tests.cli.command import COMMAND, assert_one_line, main_in_process, run
 from tests.cli.in_process import invoke
 from tests.waiting import PATIENCE_S
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize("command", [[], ["node"], ["simulate"], ["audit"], ["stacks"]])

@@ -1,7 +1,5 @@
 """The pages say what the programs do."""
 
-from __future__ import annotations
-
 import ast
 import doctest
 import functools

@@ -3,8 +3,6 @@
 `tests/cli/reader.py` says how to mark their blocks.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every way to build the package gives a version that an installer can order, and a package that is complete."""
 
-from __future__ import annotations
-
 import email
 import json
 import os

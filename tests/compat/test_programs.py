@@ -1,7 +1,5 @@
 """The calls, arguments, flags, commands and settings that the manual of 0.10.0 shows are still there."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import inspect

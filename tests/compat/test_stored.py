@@ -1,7 +1,5 @@
 """Files that 0.1.0 wrote open whole. Its `expected.json` says what that release found in them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tarfile

@@ -4,8 +4,6 @@ Each has one run of `cbcast` and one of `tcb`, in which three processes broadcas
 Each `sweeps/export-RELEASE.tar.xz` has an experiment, its sweep, and two tables of that release's own `lab export`.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -1,11 +1,8 @@
 """The value that all members agree on."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from tests.datatypes.network import Network
+from tests.datatypes.network import Network
 
 
 def agreed(network: Network) -> dict[str, Any]:

@@ -3,8 +3,6 @@
 A rename then changes this file and no test. Prefer a public call wherever one shows the same.
 """
 
-from __future__ import annotations
-
 from causalcast.daemon import control
 from causalcast.datatypes.comparing import comparison
 from causalcast.datatypes.core import copies

@@ -3,8 +3,6 @@
 A message may be reported stable at the first moment at which the definition allows it, earlier than any protocol can.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from causalcast.datatypes.core.batch import parse

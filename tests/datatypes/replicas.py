@@ -1,18 +1,13 @@
 """Replicas for tests, and the loop that they run on."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from causalcast import datatypes
+from causalcast.datatypes import Replica
 from tests import clock
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes import Replica
 
 ANY_PORT = "127.0.0.1:0"
 

@@ -1,7 +1,5 @@
 """A round of comparison between documents in memory."""
 
-from __future__ import annotations
-
 from causalcast.datatypes.comparing.digests import path_of
 
 

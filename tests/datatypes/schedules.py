@@ -1,18 +1,13 @@
 """Random writes of every type, and random schedules of them."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+import random
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from causalcast.datatypes.core.errors import InvalidValueError, WrongTypeError
+from tests.datatypes.network import Member, Network
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Iterator
-
-    from tests.datatypes.network import Member, Network
 
 SCHEDULES = examples(gate=30, full=1000)
 STEPS = 60

@@ -3,8 +3,6 @@
 Nothing here knows of epochs, running sums, runs or stability, and resets are judged by their tags alone.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any, NamedTuple
 

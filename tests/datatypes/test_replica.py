@@ -1,7 +1,5 @@
 """Replicas on sockets and journals."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -1,7 +1,5 @@
 """What each example prints."""
 
-from __future__ import annotations
-
 SAID = {
     "building.py": ["hq.1 is killed", "hq has all 20", "hq.2 has all 20", "hq.1.panel has all 30"],
     "hello.py": [

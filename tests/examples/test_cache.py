@@ -1,7 +1,5 @@
 """The replicated cache, run as its docstring says."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

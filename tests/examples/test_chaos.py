@@ -1,23 +1,18 @@
 """Real members under random faults, judged by the audit; and the plan of the faults."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json
 import runpy
 import sys
 from collections import Counter
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import pytest
 
 from chaos.faults import FIXED, LASTING_SECONDS, MOVING, open_plan, plan
-
-if TYPE_CHECKING:
-    from pathlib import Path
-    from typing import Any
 
 NAMES = ("m0", "m1", "m2", "m3", "m4")
 

@@ -1,22 +1,16 @@
 """The demonstrations with many processes, made small: real processes, and the audit of what they wrote."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
 from causalcast.audit import pipeline
+from causalcast.audit.result import AuditResult
 from demo import crowd, newsroom
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from causalcast.audit.result import AuditResult
 
 
 def audited(traces: Path, crashed: Sequence[str] = ()) -> AuditResult:

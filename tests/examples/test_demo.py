@@ -1,7 +1,5 @@
 """The demonstration's workload without its network, and the delays of that network."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

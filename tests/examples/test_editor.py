@@ -1,7 +1,5 @@
 """The editor: two servers, two pages in a real browser, and a kill."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

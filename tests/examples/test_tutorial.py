@@ -1,7 +1,5 @@
 """The tutorial's code does what its page says, and prints what its page shows."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """The programs on the pages of the five systems and in the guides run as they stand, but for their ports."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

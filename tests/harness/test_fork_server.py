@@ -1,7 +1,5 @@
 """A forked child cannot be told from a fresh one, but for what it has imported."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Experiments and their results, made by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer

@@ -5,25 +5,20 @@ A miniature is a cell with few processes and messages, but with its own stack, n
 A change that shows only in large groups escapes them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from causalcast.cli.research.lab import RESULTS
+from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import metrics_of
+from causalcast.lab.metrics import Measured, metrics_of
 from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps import grid, summary, task
-
-if TYPE_CHECKING:
-    from causalcast.lab.experiment import Experiment, Scalar
-    from causalcast.lab.metrics import Measured
-    from causalcast.lab.sweeps.summary import Summary
+from causalcast.lab.sweeps.summary import Summary
 
 RECORD: Final = Path(__file__).with_name("behaviour.json")
 BUNDLED: Final = RESULTS[-1]

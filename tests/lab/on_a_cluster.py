@@ -3,8 +3,6 @@
 `make test-spark` runs this file, after `tools/scripts/s3_programs.py`. The gate does not collect it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,11 +1,9 @@
 """`causalcast lab` as a user has it: run, list, compare, and what it says to mistakes."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +12,6 @@ from causalcast.lab.model.references import references
 from tests.cli.command import assert_one_line
 from tests.cli.in_process import invoke
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.usefixtures("spark")

@@ -1,8 +1,6 @@
 """Experiment files: mistakes are one line that names file and field, and what comes with causalcast has none."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +11,6 @@ from causalcast.lab.model.references import references
 from causalcast.lab.sweeps.grid import cells, runs
 from tests.lab.miniatures import SUPPLIED
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize(

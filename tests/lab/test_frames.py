@@ -1,7 +1,5 @@
 """The metrics over DataFrames equal the probes, and an experiment's figure from its events equals its bundled one."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

@@ -1,7 +1,5 @@
 """The bundled results are what today's code gives, or say that they are not."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.lab.experiment import current_names, load

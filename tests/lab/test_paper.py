@@ -1,7 +1,5 @@
 """The second half of the tutorial and the examples of the laboratory's page, carried out in an empty directory."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

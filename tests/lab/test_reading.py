@@ -1,7 +1,5 @@
 """`measure` of a trace is right, or names what is wrong with its input."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Runs on real processes: their figures, their crashes, their clocks, and what they refuse."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """An experiment on delays from a file that the user supplies, and on the authors' own file where that is at hand."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import statistics

@@ -1,11 +1,6 @@
 """An experiment small enough for tests, and changes to it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from pathlib import Path
 
 TINY = """
 title = "Tiny"

@@ -1,7 +1,5 @@
 """Dots, rosters, vectors and tags as values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The ways in which administrators and their tools write a file. Each takes `seconds` in all."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from functools import partial

@@ -1,7 +1,5 @@
 """MQTT nodes in the test's process, and a client that shows every packet."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """A retained value stays deleted, although the nodes remember only so many deletions."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

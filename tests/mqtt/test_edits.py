@@ -1,7 +1,5 @@
 """Edits of the password file and the ACL harm no client whose rights stay the same, and count as soon as is safe."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

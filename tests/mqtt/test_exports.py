@@ -1,7 +1,5 @@
 """Retained values go where the present filters and prefix say, whatever those were at their publication."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

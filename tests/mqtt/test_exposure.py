@@ -1,7 +1,5 @@
 """A broker that strangers can reach: passwords, TLS, limits, slow clients and malformed packets."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Real nodes are killed and their links cut, while paho's clients talk. The audit judges what the clients have seen."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import urllib.request

@@ -1,7 +1,5 @@
 """Messages that are neither acknowledged nor retained: they can be "now or never", and they spare the disk."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Many devices at one node: they share messages, log in as a crowd, and give way when they are absent."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

@@ -1,7 +1,5 @@
 """A site with a prefix is sent only the messages under it: judged by the bytes on its line and on its disk."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

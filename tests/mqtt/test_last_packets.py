@@ -1,7 +1,5 @@
 """What a client has sent before it closes is handled, on every transport, and whatever the node was waiting for."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

@@ -1,7 +1,5 @@
 """Ordinary clients get in, each listener has its way to log in, and the operator learns who does not stay in."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

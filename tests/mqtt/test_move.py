@@ -1,7 +1,5 @@
 """The manual's move from bridges to a tree, with its own commands. Only their addresses are replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Sites with prefixes: homes that have the same topics, also beside a real bridge."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -4,8 +4,6 @@ Three sites are homes with prefixes, and most nodes drop old messages with QoS 0
 what the homes' lines carry, and a quiet site's syncs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """What the clients of a tree see when a node is killed, and when it starts from a backup of its disk."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`causalcast node` on a restored disk rejoins within its process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

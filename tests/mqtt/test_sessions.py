@@ -1,7 +1,5 @@
 """Sessions and retained messages: across nodes, restarts, crashes, gaps and full disks."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Subscriptions: their number, identifiers and window, those of a bridge, and the search for retained messages."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """Mosquitto's files of passwords and ACLs: their formats, what they cover, and changes while the node runs."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """MQTT over WebSocket, with and without TLS, and the limits that hold there as on TCP."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import ssl

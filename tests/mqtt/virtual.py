@@ -1,7 +1,5 @@
 """Trees of MQTT nodes with real journals and session files, on the network and in the time of a `Cluster`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The private state of protocols and of the simulator that tests look at. A rename there needs a change only here."""
 
-from __future__ import annotations
-
 from causalcast.protocols.overlay.safelinks import SafeLinks
 from causalcast.protocols.tcb.multicast.layer import Multicast
 from causalcast.protocols.tcb.ordering import TCBOrdering

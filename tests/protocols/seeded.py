@@ -1,7 +1,5 @@
 """Schedules of small groups that are drawn from a seed."""
 
-from __future__ import annotations
-
 import random
 
 from causalcast.protocols import stack

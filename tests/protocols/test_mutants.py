@@ -1,7 +1,5 @@
 """The explorer finds every mistake put back into tcb, cbcast and their twins, and shows each with a small schedule."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.simulation.explorer import Case, explore

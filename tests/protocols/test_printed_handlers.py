@@ -1,7 +1,5 @@
 """A protocol's docstring maps the handlers of its paper to names that its code really has."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,15 +1,10 @@
 """Certificates of one authority, as files."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import trustme
 
 from causalcast import Tls
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class Files:

@@ -1,21 +1,14 @@
 """Members on loopback, the applications that use them, and proxies between them."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING
+from typing import Any
 
 import causalcast
-from causalcast import Delivered, Stable
+from causalcast import Delivered, Event, Group, Stable, Tag
 from harness.proxy import Proxy
 from tests import clock
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
-    from typing import Any
-
-    from causalcast import Event, Group, Tag
 
 DIALS_US = "127.0.0.1:1"
 """Stands for the address of a peer whose name is smaller: it is not used."""

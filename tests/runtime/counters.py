@@ -1,17 +1,12 @@
 """An application whose state is counters."""
 
-from __future__ import annotations
-
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
+from causalcast import Group, Message
 from tests.runtime.crowd import Crowd
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-    from pathlib import Path
-
-    from causalcast import Group, Message
 
 
 class Counters:

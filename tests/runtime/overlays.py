@@ -1,19 +1,14 @@
 """Members of overlays: how they are started and killed, and what they are told."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
 
 import causalcast
+from causalcast import Group
 from causalcast.runtime.hosts.overlay.host import OverlayHost
 from harness.ports import free_ports
 from tests.runtime.crowd import Listener
 from tests.runtime.internals import abort_connections, host_of, stop_dialling, stop_listening
-
-if TYPE_CHECKING:
-    from causalcast import Group
 
 
 async def kill(group: Group) -> None:

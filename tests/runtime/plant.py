@@ -3,8 +3,6 @@
 The tests of compatibility also run this module with earlier releases.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

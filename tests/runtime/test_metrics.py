@@ -1,7 +1,5 @@
 """Scrapes from the group's own loop and from threads, of one group and of several."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Members of `vcube-ps` or `locamu` in virtual time, whose events the test takes itself."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

@@ -1,7 +1,5 @@
 """The explorer's counter-example against a protocol from outside."""
 
-from __future__ import annotations
-
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import Schedule, load, replay
 from causalcast.simulation.shrink import shrink

@@ -1,16 +1,8 @@
 """The logs that the explorer reaches in a case."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import Schedule, replay
-
-if TYPE_CHECKING:
-    from causalcast.simulation.world.world import World
-
-    pass
+from causalcast.simulation.world.world import World
 
 
 def logs_of(world: World) -> tuple[object, ...]:

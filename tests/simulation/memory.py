@@ -1,11 +1,8 @@
 """A trace that stays in memory."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from causalcast.trace import TraceEvent
+from causalcast.trace import TraceEvent
 
 
 class Memory:

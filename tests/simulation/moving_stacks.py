@@ -1,18 +1,11 @@
 """Two small stacks whose members come, go and recover: one over session links, one over durable ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from causalcast.model import MembershipChanged, Message, Roster, Tag
-from causalcast.protocols import BaseProcess, BroadcastMessage, Stack, WireMessage, stack
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId
-    from causalcast.protocols import Port, Process, Timer
+from causalcast.model import Event, MembershipChanged, Message, ProcessId, Roster, Tag
+from causalcast.protocols import BaseProcess, BroadcastMessage, Port, Process, Stack, Timer, WireMessage, stack
 
 
 class Hello(WireMessage, frozen=True, array_like=True, gc=False, tag="hello"):

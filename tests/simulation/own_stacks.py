@@ -1,7 +1,5 @@
 """Protocols as a researcher writes them: outside of the registry, with parameters, draws and mistakes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

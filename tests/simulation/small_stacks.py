@@ -1,9 +1,7 @@
 """Stacks as small as can be, with one process class each and no layers: what the explorer's steps are tried on."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -18,11 +16,8 @@ from causalcast.model import (
     Tag,
     Unsubscribed,
 )
-from causalcast.protocols import STACKS, Stack, WireMessage
+from causalcast.protocols import STACKS, Port, Process, Stack, Timer, WireMessage
 from causalcast.protocols.layers import BaseProcess
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Port, Process, Timer
 
 NO_ROSTER = Roster(())
 

@@ -1,21 +1,15 @@
 """Order across topics in the explorer and in the simulator's check: where a stack promises it, and on request."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
 from causalcast.cli.research.script import scripts_of
-from causalcast.protocols import stack
+from causalcast.protocols import Stack, stack
 from causalcast.simulation import NS_PER_MS, Network, Publications, Simulator, Uniform, process_names
 from causalcast.simulation.check import check
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.schedule import replay
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Stack
 
 BOASTING = replace(stack("cbcast"), across_topics=True)
 CASES = pytest.mark.parametrize(

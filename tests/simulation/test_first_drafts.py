@@ -1,7 +1,5 @@
 """What a first draft of a protocol does, and the sockets' host accepts, works in the simulator and the explorer too."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

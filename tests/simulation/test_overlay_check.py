@@ -1,9 +1,8 @@
 """A run of an overlay is judged by what its applications saw; a schedule comes with that where a world repeats it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 from typer.testing import CliRunner
@@ -13,16 +12,11 @@ from causalcast.protocols import STACKS, Stack, stack
 from causalcast.protocols.overlay.history.retention import Retention
 from causalcast.protocols.overlay.prc import PRC
 from causalcast.simulation import NS_PER_MS, Broadcasts, Network, Simulator, Uniform, process_names
-from causalcast.simulation.check import UncheckableError, check
+from causalcast.simulation.check import UncheckableError, Verdict, check
 from causalcast.simulation.model.faults import Crash, Join, Leave, Partition
 from causalcast.simulation.schedule import load, replay
 from causalcast.simulation.simulator.topology import RandomGraph
 from causalcast.simulation.world.properties import ERROR
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.simulation.check import Verdict
 
 S = 1000 * NS_PER_MS
 NAMES = process_names(4)

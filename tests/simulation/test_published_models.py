@@ -1,7 +1,5 @@
 """The settings of a network that follow the simulators of the works' authors."""
 
-from __future__ import annotations
-
 from causalcast.model import Roster
 from causalcast.protocols.vcube.srpt import RoutedAck
 from causalcast.simulation import Constant, Network

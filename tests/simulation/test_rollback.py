@@ -1,7 +1,5 @@
 """The fault "comes back with an earlier state", in worlds, schedules, the explorer and the simulator."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

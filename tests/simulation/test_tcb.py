@@ -1,12 +1,10 @@
 """Members of `tcb-dynamic` come and go: every schedule of small cases, and runs of the simulator with 50."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import pytest
 
-from causalcast.model import Delivered, Event, MembershipChanged, NotAMemberError
+from causalcast.model import Delivered, Event, MembershipChanged, NotAMemberError, ProcessId, Roster
 from causalcast.protocols import stack
 from causalcast.simulation import (
     NS_PER_MS,
@@ -26,11 +24,6 @@ from causalcast.simulation.explorer.local import Promptness
 from causalcast.simulation.world import steps as step
 from causalcast.simulation.world.properties import own_tables
 from tests.protocols.overlay.judged import Judge, Seen, hash_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId, Roster
 
 STACK = stack("tcb-dynamic")
 MS = NS_PER_MS

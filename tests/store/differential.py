@@ -1,7 +1,5 @@
 """This module gives random commands to an engine and to a real server, and finds where the replies differ."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import random

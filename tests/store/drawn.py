@@ -1,7 +1,5 @@
 """Random commands of every type, with arguments that are often wrong."""
 
-from __future__ import annotations
-
 VALUES = {
     "K": ["k", "k", "l", "m"],
     "V": ["a", "b", "c", "", "1", "-7", "10", "3.5", "007", "a\r\nb", "\xff\0", "9223372036854775807"],

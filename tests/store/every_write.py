@@ -1,7 +1,5 @@
 """One request for each command that writes, and the data on which each has an effect."""
 
-from __future__ import annotations
-
 from causalcast.store.resp import words
 
 _LIBRARY = "\"#!lua name=l\\nredis.register_function('f', function() end)\""

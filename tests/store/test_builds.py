@@ -1,7 +1,5 @@
 """The compiled core against plain Python: the same commands and schedules give the same replies, messages and rows."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

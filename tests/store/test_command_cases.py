@@ -1,7 +1,5 @@
 """The benchmark of commands covers the whole table, and its cases are requests that a site takes."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from itertools import chain
 

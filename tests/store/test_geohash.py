@@ -1,7 +1,5 @@
 """A search of positions reads few ranges of scores, and misses nothing, also at the edges of the map."""
 
-from __future__ import annotations
-
 import random
 
 from causalcast.store.geohash import MAX_LATITUDE, MAX_LONGITUDE, Area, distance, position_of, score_of

@@ -1,7 +1,5 @@
 """Floats are printed as Redis 7.4 prints them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

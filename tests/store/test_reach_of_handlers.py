@@ -1,7 +1,5 @@
 """A command's handler uses a part of the engine, and nothing that lies behind that part."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The clients' port takes up renewed certificates and authorities."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """No client of the port for probes and metrics can use up what a probe needs."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The one back-off and the one way to poll."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

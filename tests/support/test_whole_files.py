@@ -1,7 +1,5 @@
 """Every file that the product replaces is whole, and on the disk with its name."""
 
-from __future__ import annotations
-
 import ast
 import os
 import stat

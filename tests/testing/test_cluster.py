@@ -1,7 +1,5 @@
 """The cluster that applications test with."""
 
-from __future__ import annotations
-
 import asyncio
 import runpy
 import socket

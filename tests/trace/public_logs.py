@@ -1,19 +1,12 @@
 """Public logs with a known verdict: an excerpt of each lies beside this, and the whole files are outside."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.trace.importers import ShivizPatterns, shiviz, tla
+from causalcast.trace.importers import Item, ShivizPatterns, shiviz, tla
 from tests.outside import PUBLIC_DATA
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.trace.importers import Item
 
 EXCERPTS = Path(__file__).with_name("data")
 

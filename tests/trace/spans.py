@@ -1,7 +1,5 @@
 """One trace of spans in the forms of several tools."""
 
-from __future__ import annotations
-
 import json
 
 from causalcast.trace.importers import jaeger, zipkin

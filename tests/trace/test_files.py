@@ -1,10 +1,8 @@
 """Traces survive being written and read, and say what is wrong when they cannot be."""
 
-from __future__ import annotations
-
 import json
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -24,9 +22,6 @@ from causalcast.trace import (
     read_parquet,
 )
 from causalcast.trace.importers import ImportUnusable, schema1
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 NAMES = st.text(st.characters(exclude_categories=("Cs",)), min_size=1, max_size=8)
 COUNTS = st.integers(1, 2**63 - 1)

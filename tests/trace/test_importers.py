@@ -1,7 +1,5 @@
 """Importers on public logs and on what users feed them."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from pathlib import Path

@@ -1,10 +1,9 @@
 """Importers on logs as their writers really write them, and as editors and other systems save them again."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -15,9 +14,6 @@ from causalcast.trace.importers import ImportUnusable, ShivizPatterns, opentelem
 from causalcast.trace.importers.shiviz_logs import GOVECTOR
 from tests.trace.inputs import AB, CHILD, PARENT, SAVED, clocked, document, rejections, rows, span, write
 from tests.trace.public_logs import EVENT_FIRST, EXCERPTS, LOGS
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 RUN = 'a {"a":1}\ncast 7\nb {"b":1, "a":1}\ngot 7\n'
 MEANINGS = {"broadcast": r"cast (?<message>\d+)$", "deliver": r"got (?<message>\d+)$"}

@@ -1,11 +1,9 @@
 """Whatever is fed to an importer: events, named rejections, or one named error."""
 
-from __future__ import annotations
-
 import contextlib
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
@@ -16,6 +14,7 @@ from causalcast.trace import TraceEvent
 from causalcast.trace.importers import (
     ClockedEvent,
     ImportUnusable,
+    Item,
     Rejected,
     jaeger,
     opentelemetry,
@@ -28,11 +27,6 @@ from tests.effort import examples
 from tests.trace.inputs import CHILD, LINKED, PARENT, document, mutations
 from tests.trace.public_logs import EXCERPTS
 from tests.trace.spans import CALLS, FORMS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.trace.importers import Item
 
 SEEDS: dict[Callable[[Path], Iterator[Item]], bytes] = {
     shiviz: (EXCERPTS / "shiviz_chord.log").read_bytes()[:600],

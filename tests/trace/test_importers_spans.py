@@ -1,9 +1,7 @@
 """Jaeger's and Zipkin's JSON say what the same spans say as OTLP, in each form that these systems write."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -12,9 +10,6 @@ from causalcast.trace.importers import ImportUnusable, Rejected, jaeger, opentel
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
 from tests.trace.spans import CALLS, FORMS, START, TRACE, lines, of_jaeger, of_zipkin, shared, stored
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def otlp(calls: list) -> dict:

@@ -4,24 +4,20 @@ Three processes fill their values and let them settle. Then one gets SIGSTOP, an
 again. The figure is the growth of the resident set, the runtime's buffers included, for each value.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
 import signal
 import time
+from collections.abc import Callable
+from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import typer
 
 from benchmarks.report import Case, write
 from causalcast import datatypes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from multiprocessing.connection import Connection
 
 BATCH = 100
 KINDS: dict[str, Callable[[datatypes.Replica, str, int], None]] = {

@@ -6,8 +6,6 @@ The driver's memory is the peak resident size of its Python process plus that of
 10 GiB of memory, the blocks 5 GiB of disk.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,21 +1,15 @@
 """Traces for the audit's benchmark: runs of several shapes."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from numpy.typing import NDArray
-
+from numpy.typing import NDArray
 
 BLOCK: Final = 500_000
 """Messages that are drawn at once: the memory of `write_trace` is bounded by it and not by the trace."""

@@ -5,8 +5,6 @@ resident memory of any member, and the time until the stopped one has taken ever
 all three have seen every message become stable. `--messages 5000000` is the size that the manual quotes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import multiprocessing
@@ -17,14 +15,11 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from typing import TYPE_CHECKING
+from multiprocessing.connection import Connection
 
 import causalcast
 from benchmarks.report import Case, write
 from causalcast import Delivered, Stable
-
-if TYPE_CHECKING:
-    from multiprocessing.connection import Connection
 
 PAYLOAD = bytes(100)
 NAMES = ("first", "second", "stopped")

@@ -11,8 +11,6 @@ Without options it runs 1, 10 and 100 million events, and a million in several s
 needs more memory than there is free is left out, and said to be.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import json
@@ -24,8 +22,9 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pyarrow.parquet as pq
 
@@ -42,10 +41,6 @@ from benchmarks.audit_traces import (
 from benchmarks.published_checks import algorithm_14, algorithm_16
 from benchmarks.report import Case, write
 from harness.processes import SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 TARGET: Final = 3.0
 MILLION: Final = 1_000_000

@@ -1,7 +1,5 @@
 """What a backup costs a site that has many keys: CPU, the longest turn of its event loop, and memory. Linux only."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random
@@ -9,15 +7,12 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from benchmarks.report import Case, write
 from benchmarks.store.servers import cpu, fill, longest_step, resident, rest, sites, wire
 from causalcast.store.server.server import TRIM_S
-from harness.store_sites import connect
-
-if TYPE_CHECKING:
-    from harness.store_sites import SiteProcess
+from harness.store_sites import SiteProcess, connect
 
 KEYS: Final = 1_000_000
 LARGE_ELEMENTS: Final = 100_000

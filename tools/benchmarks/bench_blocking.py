@@ -4,20 +4,15 @@ Both sides append each write to a file before they answer, and neither waits for
 server. The two take turns, so that the machine's noise hits both.
 """
 
-from __future__ import annotations
-
 import gc
 import statistics
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from benchmarks.report import Case, write
 from benchmarks.store import servers
 from causalcast import datatypes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 CALLS = 500
 ROUNDS = 7

@@ -12,30 +12,24 @@ It needs Linux, and skips pyzmq if that is not installed.
 Run with `python -m benchmarks.bench_breadth`, or name one of the two tables.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib.util
 import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from benchmarks.breadth_member import ALL_LOADS, LOADS, ONE_READER
 from benchmarks.peers.programs import server_command
 from benchmarks.report import Case, write
 from harness.ports import free_address
-from harness.processes import running
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from harness.processes import SyncChild
+from harness.processes import SyncChild, running
 
 SYSTEMS: Final = ("nats", "redis", "pyzmq", "bus", "sync_bus", "group", "sync_group", "node")
 FEW_READERS_SYSTEMS: Final = ("nats", "bus", "bus:locamu(routed=true)")

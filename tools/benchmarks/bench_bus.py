@@ -13,8 +13,6 @@ All figures are CPU time, and each ratio is the median of rounds in which the tw
 Run with `python -m benchmarks.bench_bus`, or name some of `delivery`, `subscriptions`, `channels` and `workers`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc
@@ -23,10 +21,12 @@ import multiprocessing
 import secrets
 import tempfile
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
+from multiprocessing.connection import Connection
 from statistics import median
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
 
 import causalcast
 from benchmarks import layer_workers
@@ -34,11 +34,7 @@ from benchmarks.report import Case, write
 from harness.ports import HOST, free_address, free_range
 from harness.store_sites import connect, redis_server
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from multiprocessing.connection import Connection
-
-Measurement: TypeAlias = "Callable[[], Awaitable[float]]"
+type Measurement = Callable[[], Awaitable[float]]
 """One round of one side, which returns its CPU seconds."""
 
 STACKS: Final = ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu")

@@ -7,13 +7,12 @@ Every case is printed, and the report has a line for each group. A *cliff* costs
 100 µs, or over 100 ms where Redis takes under 10. Run with `python -m benchmarks.bench_commands`.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import statistics
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 from benchmarks.report import Case, write
 from benchmarks.store import servers
@@ -21,9 +20,6 @@ from benchmarks.store.command_cases import ONCE, REPEATED, filling
 from benchmarks.store.servers import Server, wire
 from harness.processes import RunError
 from harness.store_sites import until
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 ROUNDS: Final = 3
 ROUND_S: Final = 0.02

@@ -4,12 +4,11 @@ Both run without a network. An operation includes encoding or decoding its messa
 journal, checkpoints and settling. `benchmarks.absent_replica` measures memory on real members.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 import pycrdt
 
@@ -17,9 +16,6 @@ from benchmarks.report import Case, write
 from causalcast.datatypes.crdts.map import SharedMap
 from causalcast.datatypes.documents.document import Document
 from causalcast.model import Roster, Tag
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 OPERATIONS = 100_000
 BETWEEN_STABLE = 5000

@@ -26,7 +26,10 @@ import multiprocessing
 import os
 import signal
 import tempfile
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
+from multiprocessing.connection import Connection
+from multiprocessing.process import BaseProcess
 from operator import truediv
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple, cast
@@ -37,10 +40,6 @@ from benchmarks.report import Case, write
 from causalcast import Delivered, Stable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from multiprocessing.connection import Connection
-    from multiprocessing.process import BaseProcess
-
     from causalcast import Group
     from causalcast.runtime.journal.journal import Durability
 

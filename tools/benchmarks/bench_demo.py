@@ -1,7 +1,5 @@
 """The table of `causalcast demo`, for the README. It needs an idle machine, since its latencies are wall times."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

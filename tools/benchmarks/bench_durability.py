@@ -23,6 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -32,8 +33,6 @@ from harness.ports import free_address, free_port
 from harness.processes import SyncChild, running
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
     from redis import Redis
 
 MODES: Final = ("none", "interval", "every-message")

@@ -1,7 +1,5 @@
 """The explorer: the size and CPU time of cases that it exhausts. Each case is the options of `causalcast explore`."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -8,15 +8,14 @@ A burst has 1,000 messages. A single message has arrived before the next one is 
 ratio is the median of the rounds' ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time
 from collections import deque
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from statistics import median
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 import msgspec
 
@@ -25,9 +24,6 @@ from benchmarks.report import Case, write
 from causalcast.protocols.overlay.path import LabelledMessage
 from causalcast.runtime.transport.frames import DATA, HEADER
 from harness.ports import free_address
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 
 FLOOR: Final = "floor"
 STACKS: Final = ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu")

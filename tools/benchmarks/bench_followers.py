@@ -4,8 +4,6 @@ On sockets the member has a journal, and all followers run in a second process. 
 One process cannot apply 100,000 writes a second. So ten followers are whole, and the rest only read and ping.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -11,8 +11,6 @@ The members of a group are spread over two processes, and up to ten of them send
 A lost, repeated or reordered message ends the run. All cases take about 15 minutes; see `--stacks` and `--sizes`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
@@ -22,18 +20,16 @@ import statistics
 import struct
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING, Any
+from multiprocessing.connection import Connection
+from typing import Any
 
 import causalcast
 from benchmarks.report import Case, write
 from causalcast.protocols import STACKS
 from causalcast.runtime.limits import RESTING_S
 from harness.ports import free_address
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from multiprocessing.connection import Connection
 
 MESHES = (
     "tcb-dynamic",

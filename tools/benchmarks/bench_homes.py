@@ -3,24 +3,20 @@
 Two stores run side by side, one with each durability, and their cases take turns. So a busy disk slows all alike.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import socket
 import statistics
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from benchmarks.report import Case, write
 from benchmarks.store.servers import cpu, wire
 from harness.processes import RunError
 from harness.store_sites import Cluster, SiteProcess, until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 NAMES: Final = ("paris", "london", "tokyo")
 OPTIONS: Final = ("--exact", ",".join(NAMES), "--free", "cache:*")

@@ -7,23 +7,19 @@ hub's, and includes its reports and acknowledgements.
 Run with `python -m benchmarks.bench_hub`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import multiprocessing
 import resource
 import time
+from collections.abc import Iterator
 from contextlib import AsyncExitStack, ExitStack
-from typing import TYPE_CHECKING, Final, NamedTuple
+from multiprocessing.connection import Connection
+from typing import Final, NamedTuple
 
 import causalcast
 from benchmarks.report import Case, write
 from causalcast.support.waiting import block_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from multiprocessing.connection import Connection
 
 
 class Load(NamedTuple):

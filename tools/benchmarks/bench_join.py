@@ -7,8 +7,6 @@ joins. A pause is the time between two wake-ups of a task that sleeps for a mill
 the loop's thread; on a machine with other work only the latter says something about causalcast.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import multiprocessing
@@ -16,14 +14,11 @@ import random
 import tempfile
 import time
 import zlib
+from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import causalcast
 from benchmarks.report import Case, write
-
-if TYPE_CHECKING:
-    from multiprocessing.connection import Connection
 
 
 async def member(name: str, contact: str, rows: int, size: int, folder: str | None, parent: Connection) -> None:

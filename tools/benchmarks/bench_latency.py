@@ -15,23 +15,17 @@ together, and each other figure is the median of the rounds. A lost message make
 It needs Linux. Run with `python -m benchmarks.bench_latency`, or name one of the two tables.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from statistics import median, quantiles
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from benchmarks.bench_breadth import SETTLING_S, TAIL_S, System, write_lines
-from benchmarks.latency_member import STREAMS
+from benchmarks.latency_member import STREAMS, Stream
 from benchmarks.report import Case, write
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from benchmarks.latency_member import Stream
 
 MEMBERS: Final = 4
 PEERS: Final = ("zenoh", "nats_core", "nats", "redis")

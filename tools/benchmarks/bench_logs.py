@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import tempfile
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -26,8 +27,6 @@ from causalcast.audit import run_audit
 from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from causalcast.audit.engine.base import EngineName
 
 _PLACE: Final = "order {id} {topic}-{partition}@{offset}"

@@ -5,8 +5,6 @@ The events are those of the five systems with three seeds; the large sweep is te
 knows that no member comes or goes, checks nothing, has no intervals, and writes no files.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -6,8 +6,6 @@ Each release runs in a process of its own, in the local session that it starts i
 of JSON lines, and the first two files warm Spark up. CPU time is that of the JVM and of all Python processes.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -18,8 +18,6 @@ all else is as above. Our tree has `--f 0`, so nothing can bypass the hub.
 Run with `python -m benchmarks.bench_mqtt`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,23 +6,19 @@ threads of the process that the client talks to. Run it on a quiet machine: a si
 busy machine fewer writes share that.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools
 import socket
 import statistics
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from benchmarks.report import Case, write
 from benchmarks.store.servers import RedisProcess, Server, cpu, redis, rest, sites, wire
 from harness.processes import RunError
 from harness.store_sites import until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 SERVERS: Final = 3
 APPENDFSYNC: Final = {"every-message": "always", "interval": "everysec"}

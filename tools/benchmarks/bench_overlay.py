@@ -5,8 +5,6 @@ broadcast once each, within ten seconds, 1 kB over links of 5 to 15 ms. Each siz
 cut where everybody has everything. Run with `python -m benchmarks.bench_overlay`, `--quick` for two small sizes.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import resource

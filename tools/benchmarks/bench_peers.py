@@ -30,8 +30,6 @@ It needs Linux. Each system gets a network namespace, which needs root. Without 
 A peer whose toolchain or server is missing is skipped.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

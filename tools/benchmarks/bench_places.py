@@ -1,7 +1,5 @@
 """What places save: six sites with each key at two, beside six that hold all. Values have 1,000 random bytes."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import tempfile

@@ -1,7 +1,5 @@
 """The five systems among 100 members: what the simulator predicts, beside what the production hosts do."""
 
-from __future__ import annotations
-
 import logging
 
 from benchmarks.report import Case, write

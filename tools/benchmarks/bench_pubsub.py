@@ -6,8 +6,6 @@ Memory is the peak of its resident set. Run with `python -m benchmarks.bench_pub
 system of that work, 16.8 million deliveries, and takes a quarter of an hour or more.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import resource

@@ -6,8 +6,6 @@ On Spark, a standalone cluster runs the executors, so that the driver's memory i
 size of its Python process plus that of its JVM. CPU time is that of the driver, the executors and their Python workers.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import resource
@@ -15,8 +13,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import duckdb
 
@@ -28,9 +27,6 @@ from benchmarks.spark_cluster import cluster
 from causalcast.audit import run_audit
 from causalcast.spark.session import spark_session
 from harness.processes import SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 MILLION: Final = 1_000_000
 SIZES: Final = (5 * MILLION, 50 * MILLION)

@@ -6,8 +6,6 @@ during a fixed window, so it includes what they spend while idle. Writes are the
 Run with `python -m benchmarks.bench_quiet`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc
@@ -19,8 +17,10 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, ExitStack
-from typing import TYPE_CHECKING, Any, Final
+from multiprocessing.connection import Connection
+from typing import Any, Final
 
 import nats
 
@@ -28,10 +28,6 @@ import causalcast
 from benchmarks.delivery_peers import PAYLOAD, SUBJECT, nats_server
 from benchmarks.report import Case, write
 from harness.releases import LAST_RELEASE, environment_of
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
-    from multiprocessing.connection import Connection
 
 ALL_AT_ONCE: Final = "all send at the same moment"
 ALL_SPREAD: Final = "all send, spread over the second"

@@ -8,8 +8,6 @@ thread for each request in flight. It needs Linux.
 Run with `python -m benchmarks.bench_requests`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
@@ -18,21 +16,17 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from statistics import median
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import causalcast
 from benchmarks.delivery_peers import nats_server
 from benchmarks.report import Case, write
 from harness.ports import free_address
-from harness.processes import running
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from harness.processes import SyncChild
+from harness.processes import SyncChild, running
 
 PEER: Final = "nats-py"
 TOPIC: Final = "echo"

@@ -9,8 +9,6 @@
 `--scale 0.1` runs a tenth of the sizes.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from typing import Final

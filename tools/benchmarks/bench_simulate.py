@@ -14,18 +14,17 @@ Each engine runs in a process of its own. Memory is the growth of the resident s
 to the peak of the run. Run with `python -m benchmarks.bench_simulate`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import resource
 import subprocess
 import sys
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
 from random import Random
 from time import process_time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import simpy
 
@@ -36,9 +35,6 @@ from causalcast.protocols.dissemination import Direct
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import Unordered
 from causalcast.simulation import Network, RandomGraph, SimulatedHost, Simulator, Uniform, process_names, simulate
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 DEGREE = 17
 OVERLAY = RandomGraph(6)

@@ -4,20 +4,16 @@ Valkey is measured too if `valkey-server` is on the PATH, and a BullMQ job if `b
 One row in a few seconds: `python -m benchmarks.bench_store hset --pipelines 16 --rounds 1`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib.util
 import shutil
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from benchmarks.report import Case, write
 from benchmarks.store import requests, sizes
 from benchmarks.store.servers import Server, redis, sites
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 DURABLE: Final = {"durable-set": "set", "durable-hset": "hset"}
 """Rows with the default durability, beside `appendfsync always`."""

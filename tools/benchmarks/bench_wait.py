@@ -6,8 +6,6 @@ each reply. The two systems take turns, and each figure is the median of the rou
 Run with `python -m benchmarks.bench_wait`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time

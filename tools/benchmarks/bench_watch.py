@@ -8,8 +8,6 @@ finding is when its line arrives here. Its state is looked at once a second. The
 before it is started: how fast that is read is the most that it can follow.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import multiprocessing
@@ -20,22 +18,18 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
 from benchmarks.report import Case, write
-from causalcast.audit.broadcasts.live.watcher import FolderWatcher
+from causalcast.audit.broadcasts.live.watcher import FolderWatcher, WatchProgress
 from causalcast.trace import JsonLinesWriter, TraceEvent
 from harness.processes import SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.audit.broadcasts.live.watcher import WatchProgress
 
 WRITERS: Final = 3
 ROWS_PER_SECOND: Final = 500

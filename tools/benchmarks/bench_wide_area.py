@@ -5,14 +5,13 @@ so is TCP, see `harness.wide_area`. Values do not compress, and both servers syn
 times, since the links are what is measured. Without root, the benchmark says so and measures nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random
 import statistics
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 import redis
 
@@ -21,9 +20,6 @@ from causalcast.support.waiting import block_until
 from harness.far_servers import PATIENCE_S, ROUND_TRIP_S, far_servers
 from harness.processes import RunError
 from harness.wide_area import isolate
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 VALUE_BYTES: Final = 10_000
 PIPELINE: Final = 20

@@ -4,8 +4,6 @@ It prints `ready`, and then reads lines with a count and the name of a load. For
 load, and prints `done` when it has got so many messages of the others in all.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json
@@ -14,14 +12,12 @@ import random
 import sys
 import threading
 import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import cycle, islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import causalcast
 from harness.processes import commands
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 
 class Load(NamedTuple):

@@ -3,8 +3,6 @@
 It also runs with the code of 0.1.2, so it imports nothing of the benchmarks, and tries both names of a class.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import inspect

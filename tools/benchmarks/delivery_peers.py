@@ -3,24 +3,20 @@
 That neither orders messages across senders, nor acknowledges them, nor repeats them after a broken connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import shutil
 import subprocess
 import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from multiprocessing.connection import Connection
+from typing import NamedTuple
 
 import nats
 
 from harness.ports import HOST, free_port
 from harness.processes import running
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from multiprocessing.connection import Connection
 
 PAYLOAD = bytes(64)
 SUBJECT = "bench"

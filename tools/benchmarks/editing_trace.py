@@ -6,8 +6,6 @@ The file is one of `sequential_traces` in Joseph Gentle's collection, https://gi
 libraries make one message for each batch. They take turns in one process, so that a busy machine slows both alike.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gzip

@@ -4,17 +4,13 @@ PySpark's daemon ignores SIGCHLD, so the kernel keeps no account of a worker tha
 an idle minute, so a look at all processes every few seconds misses nothing of its time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
 import threading
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
 LOOK_SECONDS: Final = 5.0
 

@@ -7,8 +7,6 @@ one process, and a stand-in takes the place of the client's socket. The kernel's
 `valgrind`, and takes about a minute of CPU for each checkout.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

@@ -4,8 +4,6 @@ Steps are in CPU time of the loop's thread. They include collections of garbage,
 too. After the first case the imported modules are frozen, since a pass over them takes longer than one over the data.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -5,23 +5,19 @@ times of a sample of its calls. Each other member prints `ready` again, and then
 have arrived. All processes of a Linux machine share the monotonic clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
 
 import uvloop
 
 from benchmarks.breadth_member import AWAITED, Member
 from harness.processes import commands
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
 
 TOPIC: Final = "all"
 SAMPLES: Final = 500

@@ -5,20 +5,16 @@ in a group of its own. In the last case a further process sends, which has no co
 it waits for a receipt of each message. With channels_redis, the time of Redis counts too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import tempfile
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable
+from multiprocessing.connection import Connection
+from typing import Any, Final, NamedTuple
 
 from harness.ports import HOST, free_range
 from harness.store_sites import connect, redis_server
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from multiprocessing.connection import Connection
 
 WORKERS: Final = 12
 SETTLING_S: Final = 2.0

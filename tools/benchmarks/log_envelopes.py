@@ -4,21 +4,16 @@ Nothing here shares code with the audit's reading of these envelopes. The module
 `causalcast.audit.mapping.envelopes` name the sources of the shapes.
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io
 import json
 import tarfile
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from pathlib import Path
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 Files = dict[str, str | bytes]
 

@@ -8,27 +8,20 @@ The runs are those of `queue_runs`. `wordings` has them logged in `FRESH_WORDING
 has one faulty run in each envelope, as text and as JSON. A guess is right if the verdict and all counts are the same.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys
 import tempfile
 import uuid
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from benchmarks.log_envelopes import ENVELOPES, LoggedLine, plain, write_files
-from benchmarks.queue_runs import FAULTS, MAPPING, simulate
+from benchmarks.log_envelopes import ENVELOPES, Files, Log, LoggedLine, plain, write_files
+from benchmarks.queue_runs import FAULTS, MAPPING, PlantedRun, simulate
 from benchmarks.report import Case, write
 from causalcast.audit import InputUnusable, run_audit
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from benchmarks.log_envelopes import Files, Log
-    from benchmarks.queue_runs import PlantedRun
 
 _EVENTS: Final = ("published", "received", "acknowledged", "retried")
 _NAMES: Final = ("ada", "ken", "eva", "linus", "grace", "noor", "mei", "olu")

@@ -4,8 +4,6 @@ One thread plays all of them on plain sockets, and answers the broker before it 
 10,000 devices in lockstep, so that each took longer over its handshake than any real device does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import random
@@ -13,13 +11,11 @@ import selectors
 import socket
 import ssl
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Generator, Iterator
+from typing import Final
 
 from harness.mqtt_packets import connect
 from harness.ports import HOST
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
 
 PASSWORD: Final = "secret"
 DIAL_S: Final = 10

@@ -1,23 +1,18 @@
 """The part of `bench_mqtt` that counts the bytes which a quiet home's broker sends to its disk."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import re
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from benchmarks.report import Case
-from harness.mqtt import mosquitto, mqtt_node
+from harness.mqtt import BrokerChild, mosquitto, mqtt_node
 from harness.mqtt_packets import connect, publish, subscribe
 from harness.ports import HOST, free_port
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from harness.mqtt import BrokerChild
 
 SECONDS: Final = 120
 """The length of a run. It has two of a node's saves."""

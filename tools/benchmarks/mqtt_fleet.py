@@ -1,25 +1,19 @@
 """The part of `bench_mqtt` that has many devices at one broker. Each case starts Mosquitto and our node afresh."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trustme
 
 from benchmarks.mqtt_crowd import PASSWORD, PATIENCE_S, crowd
 from benchmarks.report import Case
-from harness.mqtt import mosquitto, mqtt_node, password_line
+from harness.mqtt import BrokerChild, mosquitto, mqtt_node, password_line
 from harness.mqtt_packets import connect, publish, subscribe
 from harness.ports import HOST, free_port
-from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from harness.mqtt import BrokerChild
-    from harness.processes import Child
+from harness.processes import Child, RunError
 
 DEVICES: Final = 10_000
 IDLE_DEVICES: Final = 500

@@ -3,15 +3,13 @@
 The hub, the root above it and the measured home are processes. The other homes of causalcast run in this process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from benchmarks.mqtt_disk import written
 from benchmarks.mqtt_fleet import cpu_us
@@ -21,12 +19,9 @@ from causalcast.mqtt.directory import interest_of
 from causalcast.mqtt.server import MqttServer
 from causalcast.mqtt.settings import MqttPort, MqttSettings
 from causalcast.runtime.api.opening import open_member
-from harness.mqtt import mosquitto, mqtt_node
+from harness.mqtt import BrokerChild, mosquitto, mqtt_node
 from harness.mqtt_packets import connect, publish, subscribe
 from harness.ports import HOST, free_port
-
-if TYPE_CHECKING:
-    from harness.mqtt import BrokerChild
 
 SECONDS: Final = 15
 SETTLE_S: Final = 6

@@ -2,8 +2,6 @@
 algorithm 14 of Younes 2023 (deliveries; its traces here have no stability reports). Neither is used by the audit.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 Dot: TypeAlias = tuple[int, int]

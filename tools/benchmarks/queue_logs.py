@@ -1,13 +1,9 @@
 """Logs of a queue of any size, with known faults, and the plainest queries that find these."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import duckdb
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MAPPING: Final[dict[str, Any]] = {
     "fields": {"event": "kind", "group": "grp"} | {name: name for name in ("process", "id", "topic", "key", "time")},

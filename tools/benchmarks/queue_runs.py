@@ -7,23 +7,19 @@ lags have a long tail, clocks differ, and each log is cut at slightly different 
 group, or none. Nothing here shares a rule with the audit.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import re
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pyarrow as pa
 
 from benchmarks.report import Case, write
 from causalcast.audit import AuditResult, run_audit
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 FAULTS: Final = ("burst", "partition", "stuck", "stopped", "crash", "dead")
 """Messages vanish for a while; one partition's do; one partition's do for good; the whole group stops; a pod dies, and

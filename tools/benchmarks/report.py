@@ -1,7 +1,5 @@
 """How every benchmark reports: a table on the terminal and `build/bench/NAME.json`."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

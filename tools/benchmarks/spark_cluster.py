@@ -1,22 +1,18 @@
 """Spark on loopback: a standalone cluster with two executors of one core each, or a server of Spark Connect."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
 import sys
 import time
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pyspark
 
 from causalcast.spark import javas, tuning
 from harness.processes import SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
 
 SPARK: Final = Path(pyspark.__file__).parent
 PATIENCE: Final = 200.0

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from harness.network import Network
 from harness.processes import RunError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from chaos.members import Member
-    from harness.network import Network
 
 POLL_SECONDS: Final = 0.05
 WITNESS_SECONDS: Final = 8.0

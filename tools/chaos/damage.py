@@ -3,8 +3,6 @@
 The sites must name its key within a minute, with their default settings, and one `CAUSAL RESYNC` must mend it.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -1,12 +1,8 @@
 """What goes wrong, and when: drawn from a seed before the run."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 Kind: TypeAlias = Literal[
     "kill", "stop", "reset", "partition", "join", "leave", "evict", "loss", "absence", "deploy", "scrape", "crash"

@@ -1,25 +1,18 @@
 """A group of fixed members with journals: who is killed is started again, and goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
 
 from causalcast.protocols.locamu.shape import parent
-from chaos.faults import plan
-from chaos.members import Member, Report, rows, suffer, workload
+from chaos.faults import Fault, plan
+from chaos.members import Member, Report, Setting, rows, suffer, workload
 from harness.network import Network
 from harness.ports import free_port
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from chaos.faults import Fault
-    from chaos.members import Setting
 
 POLL_SECONDS: Final = 0.5
 OPEN_SECONDS: Final = 60.0

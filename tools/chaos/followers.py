@@ -9,14 +9,15 @@ depends on what it has seen. The checker notes which numbers its writer could re
 product off, and the run must then fail. The exit status is 1 if a check fails.
 """
 
-from __future__ import annotations
-
 import argparse
+import asyncio
 import logging
+import random
 import sys
 from collections import Counter
-from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, suppress
+from typing import Any, Final
 from unittest import mock
 
 from causalcast import CausalcastError
@@ -26,12 +27,6 @@ from causalcast.datatypes.documents.follower_document import FollowerDocument
 from causalcast.datatypes.followers.writes import WriteQueue
 from causalcast.runtime.transport import endpoint
 from causalcast.testing import Cluster
-
-if TYPE_CHECKING:
-    import asyncio
-    import random
-    from collections.abc import Callable
-    from contextlib import AbstractContextManager
 
 MEMBERS: Final = "paris", "tokyo", "lima"
 AGE_SLACK_S: Final = 15.0

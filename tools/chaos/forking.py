@@ -4,8 +4,6 @@ So no run sees the limits or leftovers of another, and a run that hangs is ended
 depends on `PYTHONHASHSEED`, which must therefore be the same for a seed to repeat: see `fix_hash_seed`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import multiprocessing
@@ -15,14 +13,10 @@ import signal
 import sys
 import tempfile
 import traceback
-from multiprocessing.connection import wait
+from collections.abc import Callable, Generator, Iterable
+from multiprocessing.connection import Connection, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable
-    from multiprocessing.connection import Connection
-
+from typing import Any, Final, NoReturn
 
 CPU_S: Final = 240
 """A run that has taken so much of the processor's time has failed. That ends a member that loops for ever."""

@@ -9,8 +9,6 @@ Then a seed strikes with bulk loads and stalls, and may put Tokyo behind NAT or 
 The status is 1 if a run fails. Time is virtual, and a run takes a few seconds of CPU.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools
@@ -19,13 +17,11 @@ import random
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from causalcast.testing import Cluster
 from chaos.sites.connection import Connection, Error, NoReplyError
-
-if TYPE_CHECKING:
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 SITES: Final = ("paris", "london", "tokyo")
 OPTIONS: Final = ("--home", "home:*=paris,london,tokyo", "--place", "place:*=paris,london")

@@ -1,14 +1,13 @@
 """A machine of `chaos.rollbacks` has a disk, an address and one process. This module also has the clients for it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import re
 import signal
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import msgspec
 import redis.asyncio
@@ -20,9 +19,6 @@ from chaos.machine_main import Orders, State
 from harness.disk import Disk
 from harness.ports import HOST
 from harness.processes import ROOT, RunError, SyncChild
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ANSWER_SECONDS: Final = 20.0
 WRITE: Final = re.compile(rb"w\d+w")

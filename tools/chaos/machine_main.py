@@ -4,8 +4,6 @@ Its argument is the JSON of `Orders`, and its working directory is the machine's
 other two take one request on each connection: a line of JSON with a method of `Application` and its arguments.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,28 +1,23 @@
 """The members of a run: real `causalcast node` processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import signal
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from prometheus_client.parser import text_string_to_metric_families
+from rich.console import Console
 
 from causalcast.cli.common.errors import EXIT_EVICTED
 from harness.node import Node, NodeEvent
 from harness.ports import free_port
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterable, Sequence
-    from pathlib import Path
-
-    from rich.console import Console
 
 BACKLOG_BYTES: Final = 1 << 14
 """Of lines that a member has not read: who is stopped is not told more."""

@@ -1,15 +1,14 @@
 """A group whose members come and go, with journals: who is killed comes back, or is evicted, and others join."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast import member_name
 from causalcast.cli.common.errors import EXIT_EVICTED
@@ -17,17 +16,11 @@ from causalcast.daemon.control import ask_status, ask_to_evict, ask_to_leave
 from causalcast.daemon.errors import ControlError
 from causalcast.runtime.limits import JOIN_ATTEMPTS
 from chaos.crashes import crash_amid_broadcast
-from chaos.faults import MOVING, open_plan
-from chaos.members import Member, Report, is_idle, suffer, workload
+from chaos.faults import MOVING, Fault, Kind, open_plan
+from chaos.members import Member, Report, Setting, is_idle, suffer, workload
 from harness.network import Network
 from harness.ports import free_port
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from chaos.faults import Fault, Kind
-    from chaos.members import Setting
 
 GOING: Final[tuple[Kind, ...]] = ("leave", "evict", "loss", "absence", "crash")
 FEWEST, MOST = 4, 7

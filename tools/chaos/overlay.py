@@ -1,22 +1,16 @@
 """An overlay of `cptcast` during an upgrade: every other member runs the last release until it is deployed."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from chaos.faults import plan
-from chaos.members import Member, Report, suffer, workload
+from chaos.faults import Fault, plan
+from chaos.members import Member, Report, Setting, suffer, workload
 from harness.network import Network
 from harness.ports import free_port
 from harness.processes import RunError
 from harness.releases import LAST_RELEASE, environment_of
-
-if TYPE_CHECKING:
-    from chaos.faults import Fault
-    from chaos.members import Setting
 
 MORE_MEMBERS: Final = 3
 """Beyond those of other groups, so that a member does not have all others for neighbours."""

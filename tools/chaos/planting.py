@@ -1,7 +1,5 @@
 """This module plants a fault in a copy of the product, and runs a simulator on that copy."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Its argument is JSON: the folder, the batches a second, and the arguments of `da
 file `rest` appears, and leaves when `NAME.leave` does; `IDENTITY.evict` makes the others evict that member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

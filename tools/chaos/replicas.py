@@ -1,7 +1,5 @@
 """Replicas of the data types under kills, stops, cuts, joins, leaves and evictions; then all are compared."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random
@@ -10,22 +8,18 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import msgspec
 import typer
 
-from chaos.faults import open_plan
+from chaos.faults import Fault, open_plan
 from chaos.replica_member import Report
 from harness.network import Network
 from harness.ports import free_port
 from harness.processes import RunError, SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from chaos.faults import Fault
 
 FEWEST, FIRST, MOST = 3, 4, 6
 PATIENCE_SECONDS: Final = 120.0

@@ -5,8 +5,6 @@ heals, and all members must become equal. Each acknowledged write must then be t
 A loss of power may cost no acknowledged write and no member its identity.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -18,8 +16,9 @@ import shutil
 import sys
 import time
 from collections import Counter
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, get_args
+from typing import Final, get_args
 
 from chaos.machine import Machine, UnavailableError
 from chaos.machine_main import Kind, Orders, State
@@ -27,9 +26,6 @@ from harness.network import Network
 from harness.ports import HOST, free_port
 from harness.processes import RunError
 from harness.releases import environment_of
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
 
 NAMES: Final = ("paris", "tokyo", "lima")
 FAULTS: Final = ("power", "blackout", "restore", "clone")

@@ -19,7 +19,7 @@ from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import entitlement_table, finding_lines, summary_table, write_report
 from chaos.faults import PAUSE_SECONDS
 from chaos.fixed import run_cube, run_fixed, run_tree
-from chaos.members import Setting, rows
+from chaos.members import Report, Setting, rows
 from chaos.moving import run_moving
 from chaos.overlay import run_overlay
 from chaos.service import run_service
@@ -27,7 +27,6 @@ from harness.processes import RunError
 
 if TYPE_CHECKING:
     from causalcast.audit.result import AuditResult
-    from chaos.members import Report
 
 PIPE_WIDTH: Final = 110
 FINDINGS_SHOWN: Final = 3

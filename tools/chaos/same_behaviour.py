@@ -6,8 +6,6 @@ Record the digests before the change with `--record FILE`, and check them after 
 A digest covers only what crosses a boundary, in its external form. So moving or renaming code does not change it.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import logging
@@ -16,9 +14,10 @@ import re
 import signal
 import sys
 import tempfile
+from collections.abc import Callable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -33,9 +32,6 @@ from chaos.groups import plan as group_plans
 from chaos.groups import run as group_runs
 from chaos.groups.oracle import Oracle
 from chaos.groups.plan import SYSTEMS, Plan, named
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 SIMULATORS: Final = {
     "groups": (group_plans.KEPT_PLANS, group_plans.draw, group_runs.simulate),

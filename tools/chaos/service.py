@@ -1,32 +1,25 @@
 """Replicas of a service: one configuration, no journals, no operator. A supervisor starts again whatever ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast import member_name
 from causalcast.cli.common.errors import EXIT_EVICTED
 from causalcast.daemon.control import ask_status
 from causalcast.daemon.errors import ControlError
 from chaos.crashes import crash_amid_broadcast
-from chaos.faults import SERVICE, plan
-from chaos.members import Member, Report, is_idle, suffer, workload
+from chaos.faults import SERVICE, Fault, plan
+from chaos.members import Member, Report, Setting, is_idle, suffer, workload
 from harness.network import Network
 from harness.ports import free_port
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from chaos.faults import Fault
-    from chaos.members import Setting
 
 POLL_SECONDS: Final = 0.3
 GRACE_SECONDS: Final = 15

@@ -4,13 +4,9 @@ This is delta debugging (Zeller and Hildebrandt, 2002). Any change moves all lat
 shrinks less far than one that needs only its faults.
 """
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import Any, Final, Protocol
 
 MAX_RUNS: Final = 150
 

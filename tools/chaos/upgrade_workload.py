@@ -4,26 +4,20 @@ One client works at random sites throughout. A write without a reply may or may 
 shares a transaction with a unique member of a set: the counter must equal the set's size.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
+import random
 import re
 import subprocess
 import sys
 import time
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import redis
 
 from harness.store_sites import SiteProcess, connect
-
-if TYPE_CHECKING:
-    import random
-    from pathlib import Path
-
-    pass
 
 DAY_S: Final = 86_400
 SESSIONS: Final = 2

@@ -3,21 +3,17 @@
 It needs Java 25 and Maven 3.10. The jars are kept in build/conformance/jars.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import subprocess
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
 
 from conformance.redis_suite import FOLDER
 from harness.ports import HOST, free_address
 from harness.processes import running
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
 
 JAVA: Final = ("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 START_SECONDS: Final = 240

@@ -10,8 +10,6 @@ as three plain sites. `library_suites` gives the reason for each test that is le
 3. Redis runs what still fails, which shows a wrong set-up, and what the suite has skipped, which it must skip too.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

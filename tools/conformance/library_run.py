@@ -5,8 +5,6 @@ each run has its own network namespace, copy of the source and temporary folder,
 Linux with `unshare` and `ip`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -16,16 +14,14 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Collection, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from conformance.library_suites import SUITES
 from conformance.redis_suite import FOLDER
 from harness.processes import RunError
 from harness.store_sites import Cluster, connect, redis_server, until
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
 
 HERE: Final = Path(__file__).parent
 WORK: Final = FOLDER / "libraries"

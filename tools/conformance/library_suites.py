@@ -12,12 +12,8 @@ Each suite must take at most three times as long as on sites without `--exact`. 
   `script-time-limit`, and is refused.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
+from typing import Final, NamedTuple
 
 _SENTINEL: Final = "they need several Sentinels with the suite's own names and passwords"
 

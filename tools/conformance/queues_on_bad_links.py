@@ -4,8 +4,6 @@ The queues' home is Paris, London and Tokyo, and the producers are in Paris. Pro
 `harness.wide_area`, so this needs root. It exits with 1 if a job is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -4,8 +4,6 @@ The tests that the site does not pass are run again against Redis 7.4. The store
 for the entries of redis_py.skip.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

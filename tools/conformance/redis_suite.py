@@ -4,8 +4,6 @@ They come from Debian 13's source package into build/conformance, and need `tcls
 that the store answers as, and 8.0 is the next one.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -4,8 +4,6 @@ Redis 7.0 is the `redis-server` on the PATH. Each other is the program that its 
 `CAUSALCAST_REDIS_8`, or is installed from conda-forge into build/conformance with `micromamba`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

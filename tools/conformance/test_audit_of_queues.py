@@ -1,7 +1,5 @@
 """The audit on the logs of RabbitMQ's consumers and of Celery: healthy runs pass, and each fault is named."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

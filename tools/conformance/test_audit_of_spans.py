@@ -3,8 +3,6 @@
 With `CAUSALCAST_RECORD=tests/audit/queues/data` the spans of the faulty runs are kept there, for the tests of the gate.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import subprocess

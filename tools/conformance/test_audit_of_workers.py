@@ -3,8 +3,6 @@
 With `CAUSALCAST_RECORD=tests/audit/queues/data` the logs are kept there, for the tests of the gate.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

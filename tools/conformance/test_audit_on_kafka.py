@@ -1,7 +1,5 @@
 """The audit and the monitor on a real Kafka broker, with consumers of Spring Boot, and on a real HDFS."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

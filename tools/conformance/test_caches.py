@@ -1,7 +1,5 @@
 """The client-side caches of redis-py and node-redis at one site see the writes of the other."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 from redis.cache import CacheConfig

@@ -1,7 +1,5 @@
 """The chat of `examples/chat`, with the commands of its Compose file. Network namespaces stand for the containers."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

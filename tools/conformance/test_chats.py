@@ -1,7 +1,5 @@
 """A chat on each back end, under real servers with three workers, one of which is killed while visitors talk."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Real client libraries at two sites, with the homes that the manual names: `pytest tools/conformance`."""
 
-from __future__ import annotations
-
 import contextlib
 import operator
 import shutil

@@ -1,7 +1,5 @@
 """The random commands of the gate get the replies of Redis 7.4, which the store names, and of current servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from conformance.servers import program

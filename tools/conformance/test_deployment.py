@@ -5,8 +5,6 @@ replaced. `make pods` runs the image, the Compose file and the manifests. Each f
 program that it is for, which `tools/scripts/validators.py` installs. A missing validator is a failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

@@ -4,8 +4,6 @@ Each client has a product of its own, and takes its token from machine to machin
 be. A load balancer sends it only to machines that are ready.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

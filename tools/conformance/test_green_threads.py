@@ -1,7 +1,5 @@
 """The back ends under gevent and eventlet: they work with monkey patching, and leave the rest of the process alone."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

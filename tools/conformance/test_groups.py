@@ -1,7 +1,5 @@
 """Libraries on streams at two sites: taskiq and FastStream while a site is killed, and Socket.IO without a home."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

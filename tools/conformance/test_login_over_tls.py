@@ -1,7 +1,5 @@
 """One file of settings logs `audit --topic` and `watch` in over TLS, in either dialect, on a real broker."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

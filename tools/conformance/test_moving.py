@@ -1,7 +1,5 @@
 """Random data of every type goes from each Redis and Valkey to the store and back, and is equal."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """Deadlines of fields and HyperLogLogs go from Redis 8 and Valkey to the store and back, on every way."""
 
-from __future__ import annotations
-
 import random
 import shutil
 

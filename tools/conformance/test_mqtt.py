@@ -1,15 +1,14 @@
 """Others' programs at the nodes of a tree: Mosquitto's bridge, clients and password tool, aiomqtt, and MQTT.js."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal
 import subprocess
 import threading
+from collections.abc import Awaitable, Callable
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import aiomqtt
 import pytest
@@ -18,10 +17,6 @@ from harness.mqtt import MOSQUITTO, mosquitto, mqtt_node
 from harness.ports import HOST, free_port
 from harness.processes import ROOT, Child
 from tests.browser import chromium
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from pathlib import Path
 
 
 def at_two_nodes(folder: Path, scene: Callable[[int, int], Awaitable[None]]) -> None:

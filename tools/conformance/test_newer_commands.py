@@ -1,7 +1,5 @@
 """Random commands that Redis 7.0 lacks get the replies of Redis 8 and of Valkey, errors included."""
 
-from __future__ import annotations
-
 import math
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """Celery, RQ and BullMQ at three sites that are 100 ms apart, through a rolling restart and a kill of their home."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import operator

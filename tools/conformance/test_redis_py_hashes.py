@@ -1,7 +1,5 @@
 """redis-py's own tests of hashes pass, also those that it keeps for Redis 8. `conformance.redis_py` runs neither."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The topic may explain a gap, and never hides one: on a real broker, with the audit's default options."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 import uuid

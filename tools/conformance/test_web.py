@@ -5,8 +5,6 @@ may count or not, so the total lies between the acknowledged and the sent ones. 
 how many.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -3,8 +3,6 @@
 Of the shared test code it imports only `harness.processes`, since the rest needs Linux or macOS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

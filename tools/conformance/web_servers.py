@@ -1,7 +1,5 @@
 """Real web servers, each of which stands for one machine and runs the examples."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

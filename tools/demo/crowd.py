@@ -1,15 +1,14 @@
 """Runs `demo.gossip` once: members that join, leave and are killed while all talk, until those who are left agree."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import shutil
 import signal
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -17,9 +16,6 @@ from causalcast.support.waiting import poll_until
 from harness.node import Node, NodeEvent
 from harness.ports import free_ports
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 STARTING: Final = 6
 """Processes that start at the same time: interpreters take a processor each."""

@@ -3,8 +3,6 @@
 Run `make demo-gossip`, or `python -m demo.gossip`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,14 +1,13 @@
 """Runs `demo.pubsub` once: topics of different popularity, and subscribers that come and go while all publish."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import shutil
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -16,9 +15,6 @@ from causalcast.support.waiting import poll_until
 from harness.node import Node, NodeEvent
 from harness.ports import free_ports
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 START_LIMIT: Final = 120.0
 FINISH_LIMIT: Final = 90.0

@@ -3,8 +3,6 @@
 Run `make demo-pubsub`, or `python -m demo.pubsub`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make demo-store`: a queue, a rate limiter, sessions and a place on three sites; one is cut off and killed."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

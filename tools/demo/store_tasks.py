@@ -1,20 +1,16 @@
 """The Celery application of the store's demo."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess
 import sys
 import warnings
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 from celery import Celery
 
 from harness.processes import running
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 HOMES: Final = ("celery", "celery\x06\x16*", "celery-taskset-*", "unacked*")
 """The queue with its priorities, the counters of chords, and the record of tasks that are not acknowledged."""

@@ -1,12 +1,12 @@
 """The audit of a demonstration that is expected to pass, and what is printed of it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
 
 from rich.console import Console
 
@@ -14,10 +14,6 @@ from causalcast.audit.errors import AuditError
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import entitlement_table, finding_lines, summary_table, write_report
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
 
 PIPE_WIDTH: Final = 110
 FINDINGS_SHOWN: Final = 3

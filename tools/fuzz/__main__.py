@@ -10,8 +10,6 @@ The target `follower` changes what a follower says to a replica, and `mqtt` what
 it is written.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib
@@ -22,13 +20,11 @@ import multiprocessing
 import os
 import sys
 import tempfile
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from fuzz import FOLLOWER, MQTT, RDB, TARGETS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 OUT = Path("build/fuzz")
 SOURCE = Path(__file__).parents[2] / "src" / "causalcast"

@@ -6,8 +6,6 @@ request that is read otherwise when it arrives byte by byte. Exit status: 0 noth
 cannot run.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os
@@ -19,8 +17,9 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.datatypes.core.timeline import context_of
 from causalcast.store import compiled, primitives
@@ -29,9 +28,6 @@ from causalcast.store.data.forms.key import Key
 from causalcast.store.data.rows import compact_timestamp
 from causalcast.store.resp import RequestParser, encode
 from fuzz.script_libraries import libraries
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 OUT: Final = ROOT / "build" / "fuzz" / "core"

@@ -10,26 +10,22 @@ The two low bits of an input's first byte say what the rest is:
 | 3 | the body of a write's batch, which gets a right header and checksum |
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import zlib
 from contextlib import ExitStack, suppress
 from pprint import pformat
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
+from causalcast.datatypes import SharedMap
 from causalcast.datatypes.documents.stream import OFFER, POSITION, Accept, Follow, Ping, WriteRequest
 from causalcast.runtime.links.clients import FOLLOWERS, ClientDialler, message_frame
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import PARTED, LinkError, data_frame
 from causalcast.testing import Cluster
 from fuzz.member import FaultError
-
-if TYPE_CHECKING:
-    from causalcast.datatypes import SharedMap
 
 INPUTS_FOR_EACH_CLUSTER: Final = 200
 """Accepted writes pile up, so the members start anew after so many inputs."""

@@ -11,12 +11,11 @@ An input is a byte that says what the rest is, and the rest:
 The next two bits say in pieces of which size it comes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from unittest import mock
 
 from causalcast.model import CausalcastError, Roster
@@ -32,9 +31,6 @@ from causalcast.runtime.transport.frames import HEADER, data_frame
 from causalcast.runtime.transport.identity import Identity
 from fuzz import TARGETS
 from harness.memory_net import HOST, MemoryLoop
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
 
 FRAME_LIMIT: Final = 65_536
 NAMES: Final = ("a", "b", "c")

@@ -4,19 +4,15 @@ The first byte of an input says into what pieces the rest is cut. A find is any 
 loses its connection, or memory that is still counted when all sessions have ended.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from causalcast.mqtt import messages
 from causalcast.mqtt.broker import MqttBroker
 from causalcast.mqtt.connection import MqttConnection
+from causalcast.mqtt.messages import NodeMessage
+from causalcast.mqtt.packets import ConnectRequest
 from causalcast.mqtt.settings import MqttSettings
 from harness.mqtt_packets import connect, field, framed, publish, subscribe, unsubscribe
-
-if TYPE_CHECKING:
-    from causalcast.mqtt.messages import NodeMessage
-    from causalcast.mqtt.packets import ConnectRequest
 
 
 class _Socket:

@@ -1,7 +1,5 @@
 """This module is the fuzz target for the reader of RDB files and DUMP payloads."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Final

@@ -1,20 +1,16 @@
 """A target of `fuzz.core`: each shortcut of a script library must give what the library's function in Lua gives."""
 
-from __future__ import annotations
-
 import functools
 import json
 import math
+import random
 from importlib import resources
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from lupa.lua51 import LuaRuntime
 
 from causalcast.store.lua import shortcuts
-
-if TYPE_CHECKING:
-    import random
 
 _BOTH: Final = b"""
 local source_of, file = ...

@@ -1,22 +1,18 @@
 """A bucket on an S3 server of its own, on loopback. `tools/scripts/s3_programs.py` installs what it needs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from pyarrow import fs
 
 from causalcast.support.waiting import SLOW_POLL_S, block_until
 from harness.ports import free_ports
 from harness.processes import ROOT, running
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 PROGRAMS: Final = ROOT / "build" / "s3"
 NAME: Final = "bucket"

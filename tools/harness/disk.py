@@ -7,19 +7,15 @@ SQLite syncs outside Python, so its files keep all that was written, as they may
 The module needs Linux, and imports nothing of causalcast, so that any release can run on it.
 """
 
-from __future__ import annotations
-
 import builtins
 import contextlib
 import os
 import shutil
 import threading
 import uuid
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from typing import Any, Final
 
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 """By this a journal learns that its machine has started again."""

@@ -3,15 +3,14 @@
 Paris and London are 10 ms apart, and Tokyo is 220 ms from both. Both kinds of server sync every write.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import redis
 from redis.backoff import NoBackoff
@@ -20,9 +19,6 @@ from redis.retry import Retry
 from causalcast.support.waiting import block_until
 from harness.processes import RunError, SyncChild
 from harness.wide_area import WideArea
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ROUND_TRIP_S: Final = 0.22
 ROUND_TRIPS_S: Final = {("paris", "london"): 0.01, ("paris", "tokyo"): ROUND_TRIP_S, ("london", "tokyo"): ROUND_TRIP_S}

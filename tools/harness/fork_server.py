@@ -6,8 +6,6 @@ Everything else starts afresh: examples, other programs, a command behind a shel
 a variable that Python reads at its start, such as `AFRESH`. So does everything outside Linux, and until a server is up.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc
@@ -22,12 +20,10 @@ import subprocess
 import sys
 import threading
 from collections import deque
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 COMMAND: Final = str(Path(sys.executable).with_name("causalcast"))

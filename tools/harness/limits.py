@@ -1,18 +1,14 @@
 """Limits are set by name, in the module that defines one and in all that import it. Tests use the fixture `limits`."""
 
-from __future__ import annotations
-
 import functools
 import importlib
 import re
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from types import ModuleType
+from typing import Final
 
 import causalcast
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import ModuleType
 
 RUNTIME: Final = "causalcast.runtime.limits"
 

@@ -5,14 +5,10 @@ of the calls that keeps real time and gives every reply. A call without a reply 
 element of such a pop may also have gone back to the head of its queue.
 """
 
-from __future__ import annotations
-
 import math
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
 RELEASE: Final = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0"
 MAX_CONFIGURATIONS: Final = 200_000

@@ -6,17 +6,13 @@ of the loop, so that an input alone decides a run. The fuzzer can also be one en
 read all that a member has written (`Wire.seen`), and feed a member that has asked for a pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import Any, Final
 from unittest import mock
 
 from causalcast.runtime.transport import resolver
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 HOST: Final = "127.0.0.1"
 

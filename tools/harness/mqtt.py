@@ -1,7 +1,5 @@
 """MQTT brokers as child processes, and paho's client on an event loop. Everything listens and dials on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib
@@ -11,7 +9,9 @@ import socket
 import sys
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
 
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
@@ -19,10 +19,6 @@ from paho.mqtt.enums import CallbackAPIVersion
 from causalcast.support.waiting import poll_until
 from harness.ports import HOST, free_port
 from harness.processes import Child, RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 START_S: Final = 90
 PAUSE_S: Final = 0.01

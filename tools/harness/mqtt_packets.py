@@ -1,7 +1,5 @@
 """The packets of an MQTT client, built without the product's code, for tests and as the fuzzer's first inputs."""
 
-from __future__ import annotations
-
 
 def field(data: bytes) -> bytes:
     """Return a string or binary field."""

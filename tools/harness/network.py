@@ -1,20 +1,16 @@
 """This module puts a proxy between every two members, so that a run can break any link."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Self, TypeAlias
+from typing import Self, TypeAlias
 
 from causalcast import member_name
 from causalcast.runtime.transport.frames import Hello, LinkError, read_hello
 from harness.ports import HOST, free_port
 from harness.proxy import CHUNK_BYTES, Proxy
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
 
 Pair: TypeAlias = frozenset[str]
 

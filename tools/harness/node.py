@@ -1,19 +1,15 @@
 """A real `causalcast node` as a child process, for the demonstrations and the chaos runs."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from causalcast.runtime import member_name
 from harness.processes import Child
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 COMMAND: Final = str(Path(sys.executable).with_name("causalcast"))
 

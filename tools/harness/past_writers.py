@@ -1,7 +1,5 @@
 """This module gives an overlay a long past, for which real starts would take hours. It works from release 0.6 on."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 MESSAGES: Final = 2_880

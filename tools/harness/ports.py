@@ -5,19 +5,15 @@ the process ends. So no two living processes get the same port, and no process g
 the kernel's ephemeral range, from which `bind` to port 0 and every outgoing connection take theirs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import functools
 import os
 import random
 import socket
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from typing import Final
 
 HOST: Final = "127.0.0.1"
 POOL: Final = range(10_000, 24_000)

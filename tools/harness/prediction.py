@@ -4,14 +4,13 @@ The hosts are those of `causalcast.open`, in the virtual time of a `Cluster`. Th
 simulated members did. Neither side counts CPU time, so this compares behaviour and not speed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from unittest import mock
 
 import msgspec
@@ -24,9 +23,6 @@ from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Unif
 from causalcast.simulation.simulator.simulator import ARRIVAL_NS
 from causalcast.testing import Cluster
 from causalcast.trace import TraceEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 DELAY_MS: Final = 20
 PAYLOAD_BYTES: Final = 100

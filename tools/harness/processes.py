@@ -4,8 +4,6 @@
 length of a block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
@@ -13,13 +11,11 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 import msgspec
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 LEAVE_SECONDS: Final = 20.0

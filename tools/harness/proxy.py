@@ -1,21 +1,17 @@
 """This module has the TCP proxy that holds, delays and resets the connections to one address."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
 import struct
 import sys
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
 
 from harness.ports import HOST, free_port
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
-
-Delay: TypeAlias = "Callable[[], float]"
+type Delay = Callable[[], float]
 """Gives the seconds that bytes take if they are sent now."""
 
 CHUNK_BYTES: Final = 1 << 16

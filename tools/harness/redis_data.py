@@ -1,22 +1,18 @@
 """This module makes random data and writes for a Redis or a site, and reads all data back with redis-py alone."""
 
-from __future__ import annotations
-
 import contextlib
+import random
 import signal
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
 
 import redis
 
 from harness.processes import SyncChild
 from harness.store_sites import PATIENCE_S, connect, until
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterator
-    from pathlib import Path
 
 FAR_MS: Final = 4_000_000_000_000
 """A deadline in 2096."""

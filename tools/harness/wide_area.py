@@ -4,8 +4,6 @@ The router carries IP packets, so programs meet the kernel's TCP with its slow s
 delay, a rate and a drop-tail queue. It needs root, `unshare`, `nsenter`, `ip` and /dev/net/tun, but not `netem`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import itertools
 import multiprocessing
@@ -16,15 +14,13 @@ import subprocess
 import sys
 import time
 from collections import deque
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from harness.processes import RunError, SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 MTU: Final = 9000
 """Jumbo frames, so that a router in Python keeps up."""

@@ -1,16 +1,11 @@
 """Write `deploy/alerts.yaml` from the store's problems and a member's alerts; `--check` only compares it."""
 
-from __future__ import annotations
-
 import json
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 from causalcast.store.operating.problems import TABLE, Alert
 from marked import DOCS, store
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 HEAD = """\
 # Alert rules for Prometheus. They expect the nodes and sites in a job named causalcast, or with

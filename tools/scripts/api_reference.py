@@ -7,21 +7,17 @@ that `make docs` builds, full entries with signatures and docstrings take the pl
 The script parses the source and imports nothing, so it needs no extra, and it sees the docstrings of attributes.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import re
 import sys
 import textwrap
+from collections.abc import Callable, Iterator
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 from marked import DOCS, store
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 SOURCE = DOCS.parent / "src"
 PAGES = sorted(DOCS.glob("reference/api*.md"))

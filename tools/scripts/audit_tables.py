@@ -1,18 +1,13 @@
 """Write the audit's tables of findings and its reference page; `--check` only says whether they are current."""
 
-from __future__ import annotations
-
 import ast
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from causalcast.audit.broadcasts.checks.violations import PROPERTY
 from causalcast.audit.report import queue, words
 from causalcast.audit.result import EXCUSES, UNDECIDED
 from marked import DOCS, keep_current, table
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 REFERENCE = {
     "the results": ("audit/queues/outputs.py", "audit/broadcasts/findings/outputs.py"),

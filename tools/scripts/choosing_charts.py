@@ -1,7 +1,5 @@
 """Write the charts of docs/research/benchmark.md from kept results; `--check` says whether they are current."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -5,8 +5,6 @@ has the compiled core, or the build fails. In place, what has not changed is tak
 user share, and only an error in the sources is a failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import hashlib

@@ -1,7 +1,5 @@
 """The keys of an experiment file, from the docstrings of its model. `reference_tables.py` writes them into the page."""
 
-from __future__ import annotations
-
 import inspect
 import json
 

@@ -3,8 +3,6 @@
 In the logs a pod runs out of memory. The pod that inherits its partition goes on from the newest offset.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

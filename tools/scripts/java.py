@@ -1,7 +1,5 @@
 """Make sure that Spark finds a Java: one that is here, else one in a Python package, else, if allowed, Debian's."""
 
-from __future__ import annotations
-
 import sys
 
 from causalcast.spark.errors import EnvironmentUnusable

@@ -7,8 +7,6 @@ For each result whose record is out of date, the cheapest cells of each stack ar
 the record is renewed. If not, make the result again, or mark it with `--older`. Exit status 1 if one does not repeat.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -4,8 +4,6 @@ A code block after `<!-- file: PATH -->` holds that file, and after `<!-- file: 
 definitions of these names. Copies, unlike includes, can be read in the repository too.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

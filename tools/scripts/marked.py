@@ -1,14 +1,9 @@
 """The part of a page of the documentation that a script writes, between two marks, and its tables and charts."""
 
-from __future__ import annotations
-
 import json
 import sys
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 

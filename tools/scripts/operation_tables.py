@@ -1,19 +1,21 @@
 """Write the manual's tables for operators, from commands to metrics; `--check` only says whether they are current."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect
 import re
 import sys
 from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from importlib import resources
 from itertools import pairwise
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
+
+from prometheus_client import Metric
 
 from alert_rules import MEMBER_ALERTS
+from causalcast import Status
 from causalcast.runtime.metrics import GroupCollector
 from causalcast.store.config import SCRIPT_TIME_LIMITS, Config
 from causalcast.store.engine.homes.library_homes import PATTERNS
@@ -21,13 +23,6 @@ from causalcast.store.operating.problems import TABLE, Alert
 from causalcast.store.server.monitoring.info_fields import BACKUP_FIELDS, CAUSAL_FIELDS, LINK_FIELDS
 from causalcast.store.server.monitoring.metrics import metrics_of
 from marked import DOCS, keep_current, table
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from prometheus_client import Metric
-
-    from causalcast import Status
 
 SITE_LIMITS = {
     "errors.MAX_STRING_BYTES": "A string that grows by APPEND, SETRANGE or SETBIT.",

@@ -1,16 +1,12 @@
 """The section on options, which `reference_tables.py` writes: each command's defaults and texts of `--help`."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import typer
 
 from causalcast.cli.app import app
 from marked import table
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def commands(group: Any, prefix: str) -> Iterator[tuple[str, Any]]:

@@ -6,8 +6,6 @@ commit's time, which a shallow clone and an archive know too. A source distribut
 which Hatchling prefers.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

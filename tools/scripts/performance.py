@@ -1,10 +1,9 @@
 """What follows from the benchmarks' results: the tables of docs/reference/performance.md, and the README's figures."""
 
-from __future__ import annotations
-
 import json
+from collections.abc import Iterator
 from itertools import compress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from marked import DOCS, table
 from performance_rows import (
@@ -16,12 +15,9 @@ from performance_rows import (
     LATENCY_LOADS,
     LATENCY_SYSTEMS,
     SIZES,
+    Row,
+    Source,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from performance_rows import Row, Source
 
 PAGE = "reference/performance.md"
 RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"

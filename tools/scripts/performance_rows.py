@@ -1,7 +1,5 @@
 """Which of the benchmarks' results docs/reference/performance.md shows, and under which labels."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -3,8 +3,6 @@
 The file has the newest versions that suit every supported Python. It names no index.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -3,8 +3,6 @@
 It is a figure of that run without the notes under it, since the README has its own caption.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from causalcast.lab.experiment import load

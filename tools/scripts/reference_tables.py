@@ -1,15 +1,14 @@
 """Write the manual's tables and the README's figures from code and kept results; `--check` only tests them."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json
 import re
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Any, get_args
 
 import api_reference
 import experiment_reference
@@ -31,9 +30,6 @@ from causalcast.protocols.capabilities import CAPABILITIES
 from causalcast.runtime import limits
 from causalcast.simulation import AnyWorkload, Fault
 from marked import keep_current, table
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 USERS_LIMITS = (
     "FRAME_LIMIT",

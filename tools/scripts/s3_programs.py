@@ -1,7 +1,5 @@
 """Install into `build/s3` an S3 server from conda-forge, and Hadoop's connector for S3 from Maven."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -5,8 +5,6 @@ repository on the web, which `CAUSALCAST_REPOSITORY` or the clone's `origin` nam
 file's path.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from typing import Any

@@ -6,8 +6,6 @@ Only `CAUSALCAST_APT=1` lets this run apt-get, since Debian's packages also enab
 part of the set-up changes the system. The exit status is 3 if a required program is missing. Standard library only.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Install the programs that validate the files of `deploy/` into `build/validators`, from conda-forge."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

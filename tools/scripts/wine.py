@@ -6,8 +6,6 @@ Python comes from conda-forge. It and Wine's files are in a temporary folder. Th
 program is missing or the set-up fails.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

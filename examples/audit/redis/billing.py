@@ -5,8 +5,6 @@
 Each pod is a process with a random name, and writes its own log into the folder LOGS.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -4,19 +4,15 @@ The audit keeps many small lists as one long column and an array `starts`: list 
 1]]`. These functions work on all such lists at once, without a loop in Python.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
+type Bools = NDArray[np.bool_]
 
 AT_ONCE: Final = 2**22
 """The most cells of a temporary matrix, such as one process's messages by all origins."""

@@ -1,21 +1,14 @@
 """Rows of logs as NumPy columns, which is the form in which the checks of a broadcast take them."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, TypeAlias
 
 import numpy as np
+from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from causalcast.audit.arrays import Ints
 
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
-
-
-Shrunk: TypeAlias = "tuple[int, int] | NDArray[np.int64]"
+type Shrunk = tuple[int, int] | NDArray[np.int64]
 """A column in little memory: its only value and its length, or an array of the narrowest integer type."""
 
 

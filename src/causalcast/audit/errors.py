@@ -1,7 +1,5 @@
 """What can stop an audit before there is a verdict. Each error is one line that a person can act on."""
 
-from __future__ import annotations
-
 from causalcast.spark.errors import AuditError, EnvironmentUnusable, JobFailed
 
 __all__ = [

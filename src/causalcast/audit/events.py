@@ -4,8 +4,6 @@ The order of the codes matters. Codes up to `STABLE` are what an application doe
 `LAST_MESSAGE_EVENT` are about a message, and all higher codes are about membership.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 EVENT_CODES: Final[dict[str, int]] = {

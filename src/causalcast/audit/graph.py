@@ -1,15 +1,10 @@
 """Cycles in large directed graphs, by arrays and without recursion."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints
 
 
 def order_of(nodes: int, before: Ints, after: Ints) -> tuple[list[int], list[int]]:

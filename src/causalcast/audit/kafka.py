@@ -1,16 +1,12 @@
 """The address of a Kafka topic, as the command line and the functions take it."""
 
-from __future__ import annotations
-
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.audit import kafka_settings
 from causalcast.audit.errors import InputUnusable
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 SCHEME: Final = "kafka://"
 _ADDRESS: Final = re.compile(rf"{SCHEME}([^/@\s]+)/([\w.-]+)", re.ASCII)

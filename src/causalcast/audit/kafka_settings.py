@@ -4,18 +4,14 @@ The audit of a topic uses librdkafka, and Spark uses Java's client. Each functio
 user and password, and certificates in PEM. Any other setting goes to the client as it is. No error quotes a value.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import textwrap
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.support.decoding import NOT_UTF8, UndecodableError, read_text
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _JAAS: Final = "sasl.jaas.config"
 _JAAS_OPTION: Final = re.compile(r"""(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))""")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from pathlib import Path
@@ -36,24 +37,22 @@ from causalcast.audit.mapping.guess.offer import (
     guess_for,
     guess_for_rows,
 )
+from causalcast.audit.mapping.guess.proposal import MappingGuess
 from causalcast.audit.mapping.guess.sample import MOST_RECORDS
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import Inputs, find_inputs
 from causalcast.audit.reading.storage import connectors_of, is_remote, output_folder
+from causalcast.audit.result import AuditResult
 from causalcast.audit.rules import AuditRules, Wildcards
 from causalcast.model.properties import ACROSS_TOPICS, NAMED, is_further
 from causalcast.spark.progress import step
 from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-
     from pyspark.sql import DataFrame, SparkSession
 
     from causalcast.audit.broadcasts.broadcast import BroadcastAudit
-    from causalcast.audit.mapping.guess.proposal import MappingGuess
     from causalcast.audit.queues.run import QueueAudit
-    from causalcast.audit.result import AuditResult
 
 STATE: Final = ".state"
 """The directory in the output directory that keeps the parsed rows for a later run."""

@@ -1,7 +1,5 @@
 """What the user states about a system beyond its logs: who was a member when, and which order is promised."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias, get_args
 

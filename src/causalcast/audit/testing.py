@@ -1,20 +1,14 @@
 """The audit as an assertion, for the tests of a system that broadcasts."""
 
-from __future__ import annotations
-
 import warnings
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.file import MappingSource
 from causalcast.audit.pipeline import Traces, run_audit
-from causalcast.audit.result import QUEUE_LOSS
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.audit.mapping.file import MappingSource
-    from causalcast.audit.result import AuditResult
-    from causalcast.audit.rules import Wildcards
+from causalcast.audit.result import QUEUE_LOSS, AuditResult
+from causalcast.audit.rules import Wildcards
 
 SHOWN: Final = 3
 """Findings in the text of a failure."""

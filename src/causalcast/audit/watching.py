@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
@@ -22,21 +23,18 @@ from causalcast.audit.broadcasts.live.attempts import Attempts
 from causalcast.audit.broadcasts.live.follow import was_lost
 from causalcast.audit.broadcasts.live.watcher import FolderWatcher, WatchProgress
 from causalcast.audit.broadcasts.state import locked
+from causalcast.audit.engine.base import EngineName
 from causalcast.audit.engine.frames import is_frame
 from causalcast.audit.errors import InputUnusable, JobFailed
 from causalcast.audit.mapping.file import LogMapping, MappingSource, load_broadcast_mapping
 from causalcast.audit.pipeline import named_errors, run_audit
 from causalcast.audit.reading.sources import find_inputs
+from causalcast.audit.result import AuditResult, Finding
 from causalcast.audit.rules import AuditRules, Wildcards
 from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
-
     from pyspark.sql import DataFrame
-
-    from causalcast.audit.engine.base import EngineName
-    from causalcast.audit.result import AuditResult, Finding
 
 RETENTION: Final = 4 * 2**30
 

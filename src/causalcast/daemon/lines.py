@@ -2,15 +2,11 @@
 subscription.
 """
 
-from __future__ import annotations
+from typing import Final, NamedTuple
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
+from causalcast.daemon.pipes import LongLine
 from causalcast.model import CausalcastError, PayloadTooLargeError
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
-
-if TYPE_CHECKING:
-    from causalcast.daemon.pipes import LongLine
 
 WORDS: Final = "sub TOPIC, unsub TOPIC, pub TOPIC TEXT"
 LONGEST_WORD: Final = 40

@@ -4,16 +4,12 @@ SIGINT and SIGTERM end it in order. SIGHUP never ends one that has no terminal: 
 certificates send it to ask for a reload, and systemd would take such an end for a clean one, and not restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
 import signal
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Final
 
 logger = logging.getLogger("causalcast")
 

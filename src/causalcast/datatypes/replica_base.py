@@ -1,29 +1,23 @@
 """This module has what replicas and followers have in common: their values, changes and tokens."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from causalcast.datatypes.core.errors import BatchError
 from causalcast.datatypes.core.options import require_plain
 from causalcast.datatypes.core.timeline import Token
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.map import SharedMap
-from causalcast.datatypes.documents.changes import ChangeSelection
+from causalcast.datatypes.documents.changes import Change, ChangeSelection
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.documents.versions import token_of
 from causalcast.datatypes.features.feed import Changes
+from causalcast.datatypes.hosting.owner import DocumentOwner
 from causalcast.datatypes.records.defaults import DrawnDefaults
 from causalcast.datatypes.records.mapping import Records
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable
-
-    from causalcast.datatypes.documents.changes import Change
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.hosting.owner import DocumentOwner
 
 
 class NotEntered:

@@ -1,22 +1,16 @@
 """The demonstration's second table: the five systems among 100 simulated members, swept and measured on Spark."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.demo.stage import DemoError
+from pyspark.sql import SparkSession
+
+from causalcast.demo.stage import DemoError, System
 from causalcast.lab import experiment, measure_page
 from causalcast.lab.steps import SweepPlan
 from causalcast.lab.sweeps import judge
 from causalcast.lab.verdicts import delivery
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from pyspark.sql import SparkSession
-
-    from causalcast.demo.stage import System
 
 EXPERIMENT: Final = str(Path(__file__).with_name("large-group.toml"))
 SMALL_BYTES: Final = 100

@@ -1,11 +1,11 @@
 """One member of the demonstration, a process of its own, which takes part in one run after the other."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -14,10 +14,6 @@ from causalcast.demo import network
 from causalcast.demo.workload import MEMBERS, SCRIPT, Participant, Score, TalkPlan
 from causalcast.lab.sockets.children import ChildMember
 from causalcast.protocols import stack
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
 
 TOPIC: Final = "friends"
 """Where all talk on a stack of publish and subscribe."""

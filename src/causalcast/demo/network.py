@@ -4,8 +4,6 @@ Each direction of each pair has its own random delay, and one direction is many 
 depends on the seed and the time since the start alone, so all stacks meet the same network.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -1,37 +1,28 @@
 """The demonstration from end to end: six runs, their audits and metrics on Spark, a large group, and the result."""
 
-from __future__ import annotations
-
 import functools
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
 
-from pyspark.sql import DataFrame
+from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as sql
+from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
 from causalcast.audit.pipeline import run_audit
 from causalcast.audit.report import finding_lines, write_report
+from causalcast.audit.result import AuditResult
 from causalcast.demo import large_group
 from causalcast.demo.network import HIGH_SECONDS, LOW_SECONDS, SLOW, SLOW_FACTOR
-from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, judges_prices, perform
-from causalcast.demo.workload import MEMBERS, SCRIPT
+from causalcast.demo.stage import CONTROL, SYSTEMS, DemoError, Performance, judges_prices, perform
+from causalcast.demo.workload import MEMBERS, SCRIPT, TalkPlan
 from causalcast.lab import events, frames, measure_page, measuring
 from causalcast.lab.sockets.beside import OVERLOADED_SECONDS
 from causalcast.spark.javas import find_java
 from causalcast.spark.session import spark_session
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
-    from rich.console import Console
-
-    from causalcast.audit.result import AuditResult
-    from causalcast.demo.stage import Performance
-    from causalcast.demo.workload import TalkPlan
 
 READER: Final = "iris"
 """Who only reads in the example of Younes 2023. Another member's view is shown if his made sense."""

@@ -1,28 +1,22 @@
 """This module runs the workload on one stack after the other, in five processes that serve all runs."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import shutil
 import time
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from causalcast.demo.member import DemoMember
-from causalcast.demo.workload import MEMBERS
+from causalcast.demo.workload import MEMBERS, Score, TalkPlan
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.model.looks import system_name
 from causalcast.lab.sockets.children import MemberProcess, ask_all
 from causalcast.lab.sockets.relay import LOOPBACK
 from causalcast.model import CausalcastError
 from causalcast.protocols import stack
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from pathlib import Path
-
-    from causalcast.demo.workload import Score, TalkPlan
 
 CONTACTS: Final = {"oliver": "", "tess": "oliver", "nadine": "oliver", "iris": "nadine", "marcus": "tess"}
 """Where members join: through whom, and in which order. On `locamu` this is the tree."""

@@ -5,15 +5,12 @@ delivers (`receive`); both return the payloads that it broadcasts in consequence
 are known beforehand, so that a member knows when it has seen everything.
 """
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
-if TYPE_CHECKING:
-    from causalcast import Tag
+from causalcast import Tag
 
 MEMBERS: Final = ("tess", "oliver", "nadine", "iris", "marcus")
 

@@ -3,30 +3,21 @@
 `reading` and the command `lab export` turn to it when a sweep's directory has no index. It writes nothing.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import msgspec
 import pyarrow.parquet as pq
+from pyspark.sql import DataFrame, SparkSession
 
 from causalcast.audit.reading import storage
 from causalcast.lab.errors import ResultsUnusableError
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import metrics_of
+from causalcast.lab.metrics import Measured, Metrics, metrics_of
 from causalcast.lab.sweeps import gather, records, summary
-from causalcast.lab.sweeps.folder import KeptRun
+from causalcast.lab.sweeps.folder import KeptRun, SweepFolder
 from causalcast.lab.sweeps.stored import RunDetails, numbers_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from pyspark.sql import DataFrame, SparkSession
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.metrics import Measured, Metrics
-    from causalcast.lab.sweeps.folder import SweepFolder
-    from causalcast.lab.sweeps.summary import Number, Summary
+from causalcast.lab.sweeps.summary import Number, Summary
 
 
 def results_of_0_4(there: SweepFolder, spark: SparkSession) -> DataFrame:

@@ -1,7 +1,5 @@
 """What can be wrong with an experiment or its results. Each error is one line that names the file."""
 
-from __future__ import annotations
-
 from causalcast.model import CausalcastError
 
 

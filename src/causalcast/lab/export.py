@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import io
+import os
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from importlib.metadata import version
 from pathlib import Path
 from statistics import fmean
@@ -13,26 +15,22 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from causalcast.lab.errors import ResultsUnusableError
+from causalcast.lab.experiment import Experiment, Plot
 from causalcast.lab.metrics import metrics_of
 from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.reports import captions, latex, page, plots
-from causalcast.lab.sweeps.code import write_sources
+from causalcast.lab.sweeps.code import UserModule, write_sources
 from causalcast.lab.sweeps.judge import column_beside
+from causalcast.lab.sweeps.summary import Summary
 from causalcast.lab.verdicts.compare import compare
 from causalcast.lab.verdicts.estimate import interval_of
 from causalcast.lab.verdicts.overview import Overview, overview_of
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterable, Iterator, Sequence
-
     import pandas as pd
 
-    from causalcast.lab.experiment import Experiment, Plot
-    from causalcast.lab.sweeps.code import UserModule
     from causalcast.lab.sweeps.gather import RunDistribution
-    from causalcast.lab.sweeps.summary import Summary
 
 __all__ = ["Results", "load"]
 

@@ -1,14 +1,10 @@
 """Distributions of what a run yields, and the statistics that experiments ask of them."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
+from collections.abc import Callable, Mapping
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+from typing import Final
 
 MOST_VALUES: Final = 2_000
 """Different values that a histogram keeps apart; with more they are rounded to `DIGITS`."""

@@ -1,21 +1,15 @@
 """The page of `causalcast measure` and of the demonstration: a chart and a table for each metric, in one file."""
 
-from __future__ import annotations
-
 import base64
 import math
+from collections.abc import Collection, Mapping, Sequence
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from causalcast.lab.measuring import CURVE
+from causalcast.lab.measuring import CURVE, FrameMetric, Measurement
 from causalcast.lab.model import looks
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
-
-    from causalcast.lab.measuring import FrameMetric, Measurement
 
 MOST_SHOWN: Final = 60
 """A page shows so many groups of a metric, the first ones. The CSV files have all."""

@@ -1,7 +1,5 @@
 """The published works that the protocols and the reference values come from."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Dots: the broadcaster of a message, and its number there (Younes 2023, section 4.4.3)."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple, TypeAlias
 
 ProcessId: TypeAlias = str

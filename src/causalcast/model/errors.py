@@ -1,11 +1,6 @@
 """The errors that causalcast raises deliberately. Each names the offending value and says what to do."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from causalcast.model.events import Gap, Lost
+from causalcast import model  # for annotations, which a direct import would make cyclic
 
 
 class CausalcastError(Exception):
@@ -26,7 +21,7 @@ class EvictedError(NotAMemberError):
     Close the member and open it again. The member then rejoins with a copy of the group's state.
     """
 
-    def __init__(self, reason: str, unconfirmed: tuple[Lost, ...] = ()) -> None:
+    def __init__(self, reason: str, unconfirmed: tuple[model.Lost, ...] = ()) -> None:
         super().__init__(reason)
         self.unconfirmed = unconfirmed
         """Own messages that were not stable: the group may lack them."""
@@ -130,7 +125,7 @@ class SubscriptionTimeoutError(CausalcastError, TimeoutError):
 class GapError(CausalcastError):
     """The subscriber has missed messages that it will never receive. Iterate again to get the following ones."""
 
-    def __init__(self, gaps: tuple[Gap, ...], reason: str = "") -> None:
+    def __init__(self, gaps: tuple[model.Gap, ...], reason: str = "") -> None:
         count = sum(gap.last - gap.first + 1 for gap in gaps)
         self.reason = reason or f"{count:,} messages of the topic {gaps[0].topic!r} were not kept for this member"
         """Why the messages are missing."""

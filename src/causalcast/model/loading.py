@@ -1,18 +1,13 @@
 """Objects of the user's own code, by reference: `package.module:NAME` or `path/to/file.py:NAME`."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 import traceback
 from importlib.machinery import FileFinder
 from pathlib import Path
-from typing import TYPE_CHECKING
+from types import ModuleType
 
 from causalcast.model.errors import CausalcastError
-
-if TYPE_CHECKING:
-    from types import ModuleType
 
 
 class LoadError(CausalcastError, ValueError):

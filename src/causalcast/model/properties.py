@@ -1,7 +1,5 @@
 """Properties beside P1 to P8: functions of what the applications saw. The explorer and the audit call the same ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations, islice, pairwise
 from typing import Final, NamedTuple, TypeAlias

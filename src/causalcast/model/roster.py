@@ -1,17 +1,12 @@
 """The members of a group in their agreed order; a member's position in it is its slot in every vector."""
 
-from __future__ import annotations
-
 import re
+from collections.abc import Iterable, Iterator, Mapping
 from copy import copy
-from typing import TYPE_CHECKING, ClassVar, Final, Self
+from typing import ClassVar, Final, Self
 
+from causalcast.model.dot import ProcessId
 from causalcast.model.errors import InvalidNameError, NotAMemberError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from causalcast.model.dot import ProcessId
 
 MAX_NAME_BYTES = 128
 SUFFIX_BITS: Final = 32

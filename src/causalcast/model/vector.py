@@ -1,16 +1,10 @@
 """Version vectors over a roster (Younes 2023, section 2.4.1.6)."""
 
-from __future__ import annotations
+from collections.abc import Iterator
 
-from typing import TYPE_CHECKING
-
+from causalcast.model.dot import ProcessId
 from causalcast.model.errors import IncomparableTagsError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.model.dot import ProcessId
-    from causalcast.model.roster import Roster
+from causalcast.model.roster import Roster
 
 
 class VersionVector:

@@ -7,18 +7,12 @@ of its join, and is forgotten in a later one. A forgetting takes effect once it 
 delivered afterwards follows it and is born in its epoch or later.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+from causalcast.model.dot import ProcessId
 from causalcast.model.roster import Roster
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model.dot import ProcessId
 
 
 class ViewState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):

@@ -10,18 +10,22 @@ A node with a prefix has only a part of the values, so it makes no offer. If an 
 replaced root of sites that all have prefixes, each such node sends its part.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast import member_name
-from causalcast.mqtt.messages import ALL, UP, RetainedCopied, RetainedOffered, RetainedOrdered, RetainedWanted
-
-if TYPE_CHECKING:
-    from causalcast.mqtt.messages import NodeMessage, TreeAccess
-    from causalcast.mqtt.records import SavedNode
-    from causalcast.mqtt.retained import RetainedMessages
+from causalcast.mqtt.messages import (
+    ALL,
+    UP,
+    NodeMessage,
+    RetainedCopied,
+    RetainedOffered,
+    RetainedOrdered,
+    RetainedWanted,
+    TreeAccess,
+)
+from causalcast.mqtt.records import SavedNode
+from causalcast.mqtt.retained import RetainedMessages
 
 ASK_ALL_S: Final = 5
 """If no near node has offered retained messages after so long, all nodes are asked."""

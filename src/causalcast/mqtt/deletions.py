@@ -7,18 +7,11 @@ cannot tell whether the two were concurrent, so it repeats each deletion of its 
 Cost: one broadcast for all such deletions of a round. Both tables have at most an entry for each retained topic.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
 from causalcast.mqtt.copier import COPY_BYTES
-from causalcast.mqtt.messages import ALL, HERE, UP, RetainedCopied
+from causalcast.mqtt.messages import ALL, HERE, UP, MqttPublication, RetainedCopied, TreeAccess
 from causalcast.mqtt.reaches import is_farther
-
-if TYPE_CHECKING:
-    from causalcast.mqtt.messages import MqttPublication, TreeAccess
 
 
 class DeletionRepeater:

@@ -15,19 +15,22 @@ only sends a message too far. At each start and after a gap, a node tells its ow
 Cost: O(length of a prefix) for each publication. There are at most 256 labels for each byte of the known prefixes.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote_from_bytes
 
 from causalcast import member_name
-from causalcast.mqtt.messages import ALL, LABELLED, MqttPublication, PrefixesTold, RetainedCopied
-
-if TYPE_CHECKING:
-    from causalcast.mqtt.messages import NodeMessage, TreeAccess
-    from causalcast.mqtt.records import SavedNode
+from causalcast.mqtt.messages import (
+    ALL,
+    LABELLED,
+    MqttPublication,
+    NodeMessage,
+    PrefixesTold,
+    RetainedCopied,
+    TreeAccess,
+)
+from causalcast.mqtt.records import SavedNode
 
 PREFIXES: Final = 10_000
 """The most prefixes that a node remembers. Beyond it, it forgets the one that it was told first."""

@@ -3,21 +3,14 @@
 `storage` calls `upgrade_file` within its first transaction, and `server` calls `find_own` once the journal is replayed.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+import sqlite3
 
 import msgspec
 from msgspec.structs import replace
 
 from causalcast.mqtt.messages import HERE, UP, encode
 from causalcast.mqtt.packets import SubscriptionOptions
-from causalcast.mqtt.retained import LINK_TOPICS
-
-if TYPE_CHECKING:
-    import sqlite3
-
-    from causalcast.mqtt.retained import RetainedMessages
+from causalcast.mqtt.retained import LINK_TOPICS, RetainedMessages
 
 
 def upgrade_file(database: sqlite3.Connection) -> None:

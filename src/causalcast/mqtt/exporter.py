@@ -7,22 +7,15 @@ the rest again. A value whose reach has shrunk is in no further copy from this n
 Cost: O(topics) at a start.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from causalcast.mqtt.copier import COPY_BYTES
-from causalcast.mqtt.messages import ALL, RetainedCopied
+from causalcast.mqtt.messages import ALL, MqttPublication, RetainedCopied, TreeAccess
 from causalcast.mqtt.reaches import is_farther
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.mqtt.messages import MqttPublication, TreeAccess
-    from causalcast.mqtt.retained import RetainedMessages
+from causalcast.mqtt.retained import RetainedMessages
 
 
 class RetainedExporter:

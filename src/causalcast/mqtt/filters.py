@@ -1,7 +1,5 @@
 """Topic filters: which are valid, and which match a topic (MQTT 5, section 4.7)."""
 
-from __future__ import annotations
-
 from itertools import filterfalse
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`IncidentLog` counts what goes wrong at a broker, and logs it at a bounded rate."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from typing import Final

@@ -4,18 +4,14 @@ Every layer passes up all that it has received before it reports the end. So onl
 one rule there handles a client's last packets on every transport.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import socket
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Callable
+from typing import Any, cast
 
 from causalcast.mqtt.limits import READ_AHEAD_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 class PassingProtocol(asyncio.Protocol):

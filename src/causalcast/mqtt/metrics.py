@@ -1,18 +1,13 @@
 """Prometheus metrics of the MQTT broker. Needs the extra `metrics`."""
 
-from __future__ import annotations
+from collections.abc import Iterator
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from prometheus_client import Metric
-
-    from causalcast.mqtt.server import MqttServer
+from causalcast.mqtt.server import MqttServer
 
 _INCIDENTS: Final = {
     "sessions_ended": "Sessions that the node has ended, after a gap, at a limit, or through a step of its clock.",

@@ -11,16 +11,9 @@ Messages without the prefix reach neither the site's link nor its disk, except i
 - A publisher does not know the prefix yet, because one of the two nodes is new or was partitioned.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
-from causalcast.mqtt.messages import HERE, MqttPublication, RetainedCopied
-
-if TYPE_CHECKING:
-    from causalcast.mqtt.messages import NodeMessage
+from causalcast.mqtt.messages import HERE, MqttPublication, NodeMessage, RetainedCopied
 
 
 def with_prefix(message: NodeMessage, prefix: bytes) -> NodeMessage:

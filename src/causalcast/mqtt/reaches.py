@@ -4,16 +4,11 @@ When a node restarts with wider filters or another prefix, it sends its own clie
 the nodes that are now in scope.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from itertools import zip_longest
-from typing import TYPE_CHECKING
 
 from causalcast.mqtt.filters import FilterTree
 from causalcast.mqtt.messages import ALL, REACHES
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 
 class ReachRules:

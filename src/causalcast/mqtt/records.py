@@ -1,7 +1,5 @@
 """Records are what a broker hands to its storage, and gets back after a restart."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -9,20 +9,13 @@ A copy for staging is refused in the same way, and must stay out. So the file re
 last accepted the node. The journal's own record is not enough, because every start overwrites it.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Iterable
 from itertools import count
-from typing import TYPE_CHECKING
 
+from causalcast import Lost
 from causalcast.mqtt import messages
-from causalcast.mqtt.records import UnsentBroadcast
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast import Lost
-    from causalcast.mqtt.records import SavedNode
+from causalcast.mqtt.records import SavedNode, UnsentBroadcast
 
 
 class Rejoin:

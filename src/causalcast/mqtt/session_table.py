@@ -1,14 +1,9 @@
 """`SessionTable` finds a node's sessions by user and client id, and knows which clients have been absent longest."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from itertools import takewhile
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.mqtt.sessions import MqttSession
+from causalcast.mqtt.sessions import MqttSession
 
 
 class SessionTable:

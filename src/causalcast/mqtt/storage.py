@@ -5,14 +5,14 @@ group's journal, which hands them over again after a crash. So a message that it
 second is never written here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import sqlite3
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final, TypeAlias
+from pathlib import Path
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -21,10 +21,6 @@ from causalcast.mqtt.earlier import upgrade_file
 from causalcast.mqtt.messages import MqttPublication, encode
 from causalcast.mqtt.packets import SubscriptionOptions
 from causalcast.mqtt.records import BrokerRecords, SavedDelivery, SavedNode, SavedSession, SavedWill, UnsentBroadcast
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 FORMAT: Final = 2
 _TABLES: Final = """

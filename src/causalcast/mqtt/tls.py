@@ -4,17 +4,13 @@ The TLS transport of asyncio does not fit a broker. It has a buffer of 256 KiB f
 setting changes, and it discards unread input when a write fails.
 """
 
-from __future__ import annotations
-
+import asyncio
 import contextlib
 import ssl
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import Any, Final
 
 from causalcast.mqtt.layers import StreamLayer
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
 
 RECORD_BYTES: Final = 16 * 1024
 """The most data in a record of TLS. A `MemoryBIO` never shrinks, so it is given no more at a time."""

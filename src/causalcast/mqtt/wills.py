@@ -11,26 +11,19 @@ Two connections are of one device if their wills have the same topic in the tree
 payloads are equal. The payload identifies the many clients that take a new id for each connection.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
+from collections.abc import Callable, Iterable
 from itertools import count
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from causalcast import member_name
 from causalcast.mqtt.auth.acl import WRITE
 from causalcast.mqtt.limits import SEEN_DEVICES
-from causalcast.mqtt.messages import DevicesFound, DevicesWanted, encode
-from causalcast.mqtt.records import SavedWill
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.mqtt.messages import TreeAccess
-    from causalcast.mqtt.packets import WillRequest
-    from causalcast.mqtt.records import SavedNode
-    from causalcast.mqtt.sessions import MqttSession
+from causalcast.mqtt.messages import DevicesFound, DevicesWanted, TreeAccess, encode
+from causalcast.mqtt.packets import WillRequest
+from causalcast.mqtt.records import SavedNode, SavedWill
+from causalcast.mqtt.sessions import MqttSession
 
 ANSWER_TICKS: Final = 4
 """Wills are held for so many ticks after the node has caught up, for the answers of farther nodes."""

@@ -21,12 +21,8 @@ A bus drops rule 2, since it must start while another machine is down. A second 
 Members of an overlay send no claims, and need none: two overlays merge when they meet.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
+from collections.abc import Collection
+from typing import NamedTuple
 
 
 class Seeker(NamedTuple):

@@ -3,8 +3,6 @@
 Error messages, `causalcast stacks` and the manual's table are all made from this list and that property.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, TypeAlias
 
 Capability: TypeAlias = Literal[

@@ -1,20 +1,15 @@
 """Parameters of a stack: the keyword-only arguments of its layers, written `flood(active=6)`."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.model.loading import LoadError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from causalcast.protocols.stacks import Stack
+from causalcast.protocols.stacks import Stack
 
 LAYERS: Final = ("membership", "dissemination", "ordering")
 _WORD: Final = re.compile(r"""(["']).*?(?<!\\)\1|=\s*(?P<word>[^\W\d][\w-]*)(?=\s*[,)])""")

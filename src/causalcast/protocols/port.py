@@ -22,20 +22,16 @@ broken connection is not reported. Overlays use *session* links. A process calls
 it wants reported, messages arrive in order while the link lasts, and `link_down` reports its end.
 """
 
-from __future__ import annotations
-
 import functools
+from collections.abc import Hashable, MutableSequence, Sequence
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, TypeAlias, get_args, get_origin
+from typing import Any, Final, Literal, NamedTuple, Protocol, get_args, get_origin
 
 import msgspec
 
-if TYPE_CHECKING:
-    from collections.abc import Hashable, MutableSequence, Sequence
+from causalcast.model import Event, Message, ProcessId, Roster, Tag
 
-    from causalcast.model import Event, Message, ProcessId, Roster, Tag
-
-Timer: TypeAlias = "Hashable"
+type Timer = Hashable
 
 _SCALARS: Final = frozenset({int, str, bytes, bool, float, type(None)})
 _COMPOSITES: Final = frozenset({tuple, list, set, frozenset, dict, UnionType})

@@ -1,7 +1,5 @@
 """Releases as comparable values. A replay follows the rules of the release that wrote its inputs, see `earlier`."""
 
-from __future__ import annotations
-
 import re
 import sys
 from functools import lru_cache

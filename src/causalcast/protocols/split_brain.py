@@ -23,8 +23,6 @@ A group that yields only shrinks from then on, so the verdict stands. At most on
 judge by identical values. Source: ours.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 SPLIT_BRAIN_S: Final = 20.0

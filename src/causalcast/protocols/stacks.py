@@ -1,29 +1,29 @@
 """Protocol stacks: combinations of membership, dissemination and ordering layers, with guarantees and costs."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError, SnapshotError, UnsupportedByStackError
+from causalcast.model import (
+    Event,
+    ProcessId,
+    ProtocolViolationError,
+    Roster,
+    SnapshotError,
+    Tag,
+    UnsupportedByStackError,
+)
+from causalcast.protocols.capabilities import Capability
 from causalcast.protocols.dissemination.direct import Direct
 from causalcast.protocols.dissemination.relay import Relay, RelayState
-from causalcast.protocols.layers import BaseProcess
-from causalcast.protocols.releases import CURRENT
+from causalcast.protocols.layers import BaseProcess, Dissemination, Membership, Recoverable
+from causalcast.protocols.ordering import Ordering
+from causalcast.protocols.ordering.base import LabellingOrdering
+from causalcast.protocols.port import Port, Process, Timer, WireMessage
+from causalcast.protocols.releases import CURRENT, Release
 from causalcast.protocols.topics import TOPIC_TIMER, TopicProcesses, any_of, topic_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import Event, ProcessId, Roster, Tag
-    from causalcast.protocols.capabilities import Capability
-    from causalcast.protocols.layers import Dissemination, Membership, Recoverable
-    from causalcast.protocols.ordering import Ordering
-    from causalcast.protocols.ordering.base import LabellingOrdering
-    from causalcast.protocols.port import Port, Process, Timer, WireMessage
-    from causalcast.protocols.releases import Release
 
 PROPERTIES: dict[str, str] = {
     "P1": "integrity: at most once, only what was broadcast, with the payload that was broadcast",

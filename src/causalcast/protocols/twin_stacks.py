@@ -1,7 +1,5 @@
 """The baselines that Younes 2023, chapter 8, compares with `tcb`, and `tcb` as published and without stability."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -19,14 +19,10 @@ the dead worker's messages for a minute, or until they fill its bound, and then 
 Source: ours.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Mapping
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
-    from causalcast.model import ProcessId
+from causalcast.model import ProcessId
 
 MAJORITY_LEAD_S: Final = 4.0
 """How much longer than the grace period a bus waits to evict alone, so that a majority's eviction comes first.

@@ -6,17 +6,13 @@ copies are therefore replaced by `/dev/null`. They are not closed, since the chi
 these descriptor numbers. Programs started with `exec` inherit none of the descriptors anyway.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
-from typing import TYPE_CHECKING, Final, Protocol
+from pathlib import Path
+from typing import Final, Protocol
 
 from causalcast.runtime.platforms import BINARY, IS_WINDOWS, lock, register_at_fork, unlock
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class HasDescriptor(Protocol):

@@ -5,26 +5,19 @@ So the steps of such a run cannot be repeated exactly. The verdict never depends
 does.
 """
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, cast
+from collections.abc import Collection, Iterator, Sequence
+from typing import cast
 
+from causalcast.model import ProcessId
 from causalcast.model.properties import History, breaches, further
 from causalcast.simulation.schedule import Replay
+from causalcast.simulation.simulator.faulty_host import DisturbedHost
+from causalcast.simulation.simulator.simulator import Simulator
 from causalcast.simulation.world.happens_before import HappensBefore
 from causalcast.simulation.world.properties import ERROR, End, ProcessAccount, Violation, judge_end, left_over, rows
-from causalcast.simulation.world.steps import Break, Closed, JoinStep, Receive
-from causalcast.simulation.world.world import ImpossibleStepError
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.simulation.simulator.faulty_host import DisturbedHost
-    from causalcast.simulation.simulator.simulator import Simulator
-    from causalcast.simulation.world.steps import Step
-    from causalcast.simulation.world.world import World
+from causalcast.simulation.world.steps import Break, Closed, JoinStep, Receive, Step
+from causalcast.simulation.world.world import ImpossibleStepError, World
 
 
 def finished(simulator: Simulator) -> bool:

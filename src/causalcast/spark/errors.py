@@ -1,7 +1,5 @@
 """What can stop a job on Spark. `causalcast.audit` exports these errors, and has given their base its name."""
 
-from __future__ import annotations
-
 
 class AuditError(Exception):
     """Base of the errors of Spark and of the audit; `exit_code` is what the command line ends with."""

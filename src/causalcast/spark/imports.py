@@ -1,7 +1,5 @@
 """Sparing a process the import of pandas, which the audit does not use."""
 
-from __future__ import annotations
-
 import sys
 
 import pyarrow as pa

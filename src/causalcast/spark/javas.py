@@ -6,21 +6,16 @@ and every other one prints a warning about it. So Java is reached through the sc
 that argument, and one that names a package of older Javas.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.spark.errors import EnvironmentUnusable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
 
 OLDEST_JAVA: Final = 25
 NO_JAVA: Final = (

@@ -1,14 +1,10 @@
 """Progress: the name of each step when it begins, and figures while it lasts."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator
+from typing import Final
 
 PERIOD: Final = 5.0
 """Seconds between two reports on a step that is still running."""

@@ -1,7 +1,5 @@
 """The settings and the environment of a new session: quiet logs, and a quick start in local mode."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import shlex

@@ -9,19 +9,14 @@ in `primitives.pxd` makes them cheap in C. Only the uncompiled core has a fast p
 INCR, which halves the cost of a GET there.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import sys
 import zlib
-from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
 from importlib.util import spec_from_file_location
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
+from typing import Final
 
 PACKAGE: Final = "causalcast.store"
 SOURCES: Final = Path(__file__).parent

@@ -1,7 +1,5 @@
 """The errors of the store."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast import CausalcastError

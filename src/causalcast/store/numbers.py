@@ -7,13 +7,11 @@ import decimal
 import functools
 import math
 import re
-from typing import TYPE_CHECKING, Final, TypeAlias
+from collections.abc import Iterable
+from typing import Final, TypeAlias
 
 from causalcast.store.errors import ReplyError
 from causalcast.store.primitives import NO_INTEGER, short_integer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 Integer: TypeAlias = int
 """For a parameter of a handler's helper to which a `.pxd` gives a type of C. Cython would insist on `int` itself."""

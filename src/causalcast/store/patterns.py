@@ -1,17 +1,13 @@
 """Redis's glob patterns. They differ from `fnmatch` in escapes, negation and unclosed brackets."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from causalcast.store.errors import ReplyError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 MAX_PATTERN_BYTES: Final = 4096
 _TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\.|.", re.DOTALL)

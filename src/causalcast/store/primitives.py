@@ -11,10 +11,8 @@ import operator
 import re
 import struct
 import time
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Final
 
 COMPILED: Final[bool] = False
 """Whether the store's core runs compiled."""

@@ -9,14 +9,12 @@ hiredis is not used: it parses replies, so it knows no inline commands and alloc
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from collections.abc import Iterable
+from typing import Any, Final, TypeAlias
 
 from causalcast.store.errors import AbortError, ReplyError
 from causalcast.store.numbers import double_text, integer
 from causalcast.store.primitives import add_bulk, add_bytes, add_line, split_requests
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 Reply: TypeAlias = Any
 Arguments: TypeAlias = list[bytes]

@@ -5,20 +5,16 @@ Open connections outlive a certificate, so without this check an expiry would sh
 the four fields that are needed are read here (RFC 5280, section 4.1). No decision about trust rests on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re
 import time
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from causalcast.support.secret_files import Watch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
 
 RENEWAL_S: Final = 14 * 86_400
 RENEWAL_SHARE: Final = 0.2

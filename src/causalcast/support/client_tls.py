@@ -4,16 +4,12 @@ The commands that open such a port make it. Each new connection uses the current
 no restart.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from causalcast.support.secret_files import SecretError, Watch
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 logger = logging.getLogger("causalcast")
 

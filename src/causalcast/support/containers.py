@@ -4,8 +4,6 @@ msgspec reads the storage of a `dict`, `list` or `tuple`, and calls no method of
 stores a list for each value that `items` gives, and its `ErrorList` keeps its items elsewhere.
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import marshal

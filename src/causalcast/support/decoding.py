@@ -4,19 +4,15 @@ A byte order mark selects UTF-8 or UTF-16, and everything else is UTF-8. No othe
 guess changes names without an error.
 """
 
-from __future__ import annotations
-
+import os
 import re
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import webencodings
 
 from causalcast.model import CausalcastError
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterable, Iterator
 
 SAVE_AS_UTF8: Final = "save the file as UTF-8"
 NOT_UTF8: Final = f"not UTF-8: {SAVE_AS_UTF8}"

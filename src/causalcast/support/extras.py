@@ -3,8 +3,6 @@
 A feature calls `require` before it imports an optional library, so that the user gets the command that installs it.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import re
 import shlex

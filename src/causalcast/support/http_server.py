@@ -5,18 +5,14 @@ request, whose body is not read. Connections that wait for their request and tho
 separate bounds, so idle connections cannot take the place of a probe.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import socket
 import threading
 from socketserver import TCPServer, ThreadingMixIn
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
-
-if TYPE_CHECKING:
-    from wsgiref.types import WSGIApplication
+from wsgiref.types import WSGIApplication
 
 IDLE_CONNECTIONS: Final = 64
 """How many connections may wait for their request. A further one closes the oldest, since a probe asks at once."""

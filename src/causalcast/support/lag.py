@@ -4,8 +4,6 @@ A group's host and the store's replication each keep a `Lag` of what they have s
 acknowledged position. Its memory is bounded by `MAX_ENTRIES`. The module does no I/O.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from itertools import groupby

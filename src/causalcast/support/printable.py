@@ -3,8 +3,6 @@
 Modules that log such text call `printable` on it, or get their logger from `logger_named`.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Final

@@ -4,8 +4,6 @@ The transport, the MQTT broker and the store read their keys and passwords throu
 the content of a file.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import stat

@@ -1,14 +1,10 @@
 """Opening and closing the server of an event loop, with the same outcome on asyncio's loops and on uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
-from typing import TYPE_CHECKING, Any, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
 
 
 class Server(Protocol):

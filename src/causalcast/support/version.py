@@ -1,7 +1,5 @@
 """The version of the installed package, which journals, traces and results record."""
 
-from __future__ import annotations
-
 from importlib import metadata
 from typing import Final
 

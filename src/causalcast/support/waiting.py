@@ -7,16 +7,12 @@ Code that can be woken by an `asyncio.Event` or a future should wait for that in
 that must outlast its caller.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random
 import time
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Final
 
 QUICK_POLL_S: Final = 0.005
 """The pause between two looks at a condition that delays a client's request, and that mostly comes within moments."""

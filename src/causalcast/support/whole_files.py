@@ -5,18 +5,14 @@ without that last step, a loss of power could bring the old file back after succ
 and raise `OSError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
 import re
 import time
-from typing import TYPE_CHECKING, BinaryIO, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import BinaryIO, Final
 
 PRIVATE: Final = 0o600
 """The mode of a file that only its owner can read."""

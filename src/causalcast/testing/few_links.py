@@ -1,16 +1,10 @@
 """What `Cluster.settle` waits for on all stacks but `tcb-dynamic`. Their members need not have a link to each other."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from causalcast.protocols.overlay.safelinks import SafeLinks
+from causalcast.runtime import Group
 from causalcast.runtime.hosts.durable.host import DurableHost
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.runtime import Group
 
 
 def unrest_among_few(group: Group, reachable: Sequence[Group]) -> str:

@@ -1,18 +1,13 @@
 """`check_merge` tests an application's `merge` against its `apply`, which an overlay cannot do while it runs."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from causalcast.model import Message, Roster, Tag
+from causalcast.runtime import State
 from causalcast.runtime.hosts.overlay.rows import MergedState
 from causalcast.runtime.hosts.state import StateTable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.runtime import State
 
 WRITERS: Final = ("a+00000001", "b+00000002", "c+00000003")
 STEPS: Final = 12

@@ -1,21 +1,17 @@
 """This module connects the blocking client of redis-py to a simulated site. Needs the extra `store`."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
-from typing import TYPE_CHECKING, Any
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import redis
 from redis._parsers import _RESP2Parser
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    Run = Callable[[Awaitable[Any]], Any]
+type Run = Callable[[Awaitable[Any]], Any]
 
 
 class _Socket:

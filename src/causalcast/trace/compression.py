@@ -1,7 +1,5 @@
 """The compression of a file, told from its first bytes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _MAGIC: Final = {

@@ -1,19 +1,15 @@
 """Readers of traces, which yield events or raise an error that names the line. The audit has a faster reader."""
 
-from __future__ import annotations
-
+import os
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from causalcast.model import CausalcastError
 from causalcast.support.extras import require
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, SCHEMA_KEY, TraceEvent, other_schema
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterator
 
 
 class TraceReadError(CausalcastError, ValueError):

@@ -16,14 +16,11 @@
 Our writers say the version once: JSON lines in their first row, Parquet in the file's metadata (`SCHEMA_KEY`).
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-if TYPE_CHECKING:
-    from causalcast.model import Gap
+from causalcast.model import Gap
 
 SCHEMA_VERSION: Final = 1
 SCHEMA_FIELD: Final = "schema"

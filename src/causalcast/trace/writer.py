@@ -1,25 +1,18 @@
 """Writers of traces: JSON lines for what a process logs while it runs, Parquet for what is kept and compared."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os
 from abc import ABC, abstractmethod
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from types import TracebackType
+from typing import Any, Final, Protocol, Self
 
 import msgspec
 
 from causalcast.model import CausalcastError
 from causalcast.support.extras import require
-from causalcast.trace.schema import SCHEMA_FIELD, SCHEMA_KEY, SCHEMA_VERSION
-
-if TYPE_CHECKING:
-    from types import TracebackType
-    from typing import Self
-
-    from causalcast.trace.schema import TraceEvent
+from causalcast.trace.schema import SCHEMA_FIELD, SCHEMA_KEY, SCHEMA_VERSION, TraceEvent
 
 BUFFER_BYTES: Final = 1 << 16
 """The buffered bytes at which a JSON lines writer flushes by itself."""

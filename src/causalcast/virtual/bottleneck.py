@@ -1,13 +1,9 @@
 """A bottleneck gives simulated links a rate, which their connections share in turns."""
 
-from __future__ import annotations
-
+import asyncio
 import contextvars
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
-
-if TYPE_CHECKING:
-    import asyncio
+from typing import Final, NamedTuple, Protocol
 
 SEGMENT_BYTES: Final = 16 * 1024
 """What one connection sends in its turn."""

@@ -14,20 +14,16 @@ The files are real since the journal's tail can be memory-mapped. A killed proce
 and its files, and then cancelled. So nothing that it does while it unwinds can be seen.
 """
 
-from __future__ import annotations
-
 import errno
 import os
+import random
 import shutil
 import stat
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from causalcast.runtime.journal.reading import SQLITE_MAGIC
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Iterator
 
 SECTOR_BYTES: Final = 512
 MEAN_SYNC_S: Final = 0.001

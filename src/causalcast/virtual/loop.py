@@ -1,26 +1,21 @@
 """An event loop without sockets and threads, whose clock jumps to the next timer."""
 
-from __future__ import annotations
-
 import asyncio
+import contextvars
 import heapq
 import itertools
 import random
 import socket
 import threading
 import time
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.virtual.network import VirtualNetwork
 from causalcast.virtual.process import CURRENT, VirtualProcess
-
-if TYPE_CHECKING:
-    import contextvars
-    from collections import deque
-    from collections.abc import Callable, Coroutine, Iterator
-
 
 TURN_S: Final = 1e-6
 """The clock moves this far in each turn, so that a loop which never rests still reaches its time limits."""

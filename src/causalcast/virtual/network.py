@@ -1,26 +1,19 @@
 """A network in memory: each connection keeps the order of its bytes, and delays them by chance."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import errno
 import os
+import random
 import socket
 from collections import Counter, deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
-from causalcast.runtime.transport.resolver import NameTable
+from causalcast.runtime.transport.resolver import Answer, NameTable
 from causalcast.support.waiting import poll_until
-from causalcast.virtual.process import CURRENT
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Sequence
-
-    from causalcast.runtime.transport.resolver import Answer
-    from causalcast.virtual.bottleneck import Bottleneck
-    from causalcast.virtual.process import VirtualProcess
+from causalcast.virtual.bottleneck import Bottleneck
+from causalcast.virtual.process import CURRENT, VirtualProcess
 
 MEAN_DELAY_S: Final = 0.002
 SLOW_DELAY_S: Final = 0.05

@@ -1,17 +1,12 @@
 """Simulated machines and processes. A context variable tells to which process a callback of the event loop belongs."""
 
-from __future__ import annotations
-
+import asyncio
 import contextvars
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-    from causalcast.runtime.transport.resolver import NameTable
-    from causalcast.virtual.disk import Disk
-
+from causalcast.runtime.transport.resolver import NameTable
+from causalcast.virtual.disk import Disk
 
 CURRENT: Final[contextvars.ContextVar[VirtualProcess | None]] = contextvars.ContextVar("process", default=None)
 """The process whose code runs now. The test's own code has none, and neither have replicas and groups."""

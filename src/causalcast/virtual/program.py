@@ -1,20 +1,15 @@
 """A program of the caller's own on a simulated machine, which can be stopped, resumed and killed as a process."""
 
-from __future__ import annotations
-
+import asyncio
 import random
-from typing import TYPE_CHECKING, Any
+from collections.abc import Coroutine
+from pathlib import Path
+from typing import Any
 
 from causalcast.virtual.disk import Disk
+from causalcast.virtual.loop import VirtualLoop
 from causalcast.virtual.network import Wire
 from causalcast.virtual.process import VirtualMachine, VirtualProcess
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Coroutine
-    from pathlib import Path
-
-    from causalcast.virtual.loop import VirtualLoop
 
 
 class Program:

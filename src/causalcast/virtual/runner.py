@@ -1,16 +1,12 @@
 """`VirtualRunner` runs coroutines in virtual time, as `asyncio.Runner` does in real time."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Awaitable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from causalcast.virtual.loop import VirtualLoop, VirtualTask
 from causalcast.virtual.seams import Seams
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
 
 
 class VirtualRunner:

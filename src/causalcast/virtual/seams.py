@@ -9,8 +9,6 @@ Passing a clock and a disk down as arguments would touch about 200 calls, cost e
 next call that somebody adds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
@@ -20,9 +18,10 @@ import sqlite3
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 # A host that was imported only at a member's start would keep the real clock.
 import causalcast.runtime.hosts.fixed.host
@@ -36,16 +35,11 @@ from causalcast.runtime.journal.tail import boot_id
 from causalcast.runtime.links.clocks import wall_clock
 from causalcast.runtime.transport.resolver import NameTable, table_of_process
 from causalcast.store import primitives
-from causalcast.virtual.loop import VirtualSocket
+from causalcast.virtual.disk import Disk
+from causalcast.virtual.loop import VirtualLoop, VirtualSocket
 from causalcast.virtual.network import VirtualNameTable
 from causalcast.virtual.process import CLOCK, CURRENT
 from causalcast.virtual.threads import InstantWorker, SteppedWorker
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.virtual.disk import Disk
-    from causalcast.virtual.loop import VirtualLoop
 
 _PACKAGES: Final = (
     "causalcast.runtime.",

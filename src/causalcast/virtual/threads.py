@@ -1,20 +1,14 @@
 """Stand-ins for the journal's threads. Their jobs are steps of the event loop, so a seed decides their order."""
 
-from __future__ import annotations
-
+import asyncio
 from collections import deque
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
 
 from causalcast.runtime.journal.disk import OnEnd, steps_of
 from causalcast.support.waiting import SLOW_POLL_S
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Iterator
-
-    from causalcast.virtual.loop import VirtualLoop
-    from causalcast.virtual.process import VirtualProcess
+from causalcast.virtual.loop import VirtualLoop
+from causalcast.virtual.process import VirtualProcess
 
 
 class InstantWorker:

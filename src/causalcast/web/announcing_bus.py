@@ -5,8 +5,6 @@ But the application has sent no announcement, and the others also notice the end
 The exception is a withdrawal that names an heir: the jobs under way are lost without it, so the bus waits for it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast.runtime.bus.closing import ClosingRules

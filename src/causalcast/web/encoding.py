@@ -1,7 +1,5 @@
 """This module encodes a message of the channel layer as MessagePack, with each value as the program sees it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

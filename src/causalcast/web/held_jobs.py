@@ -1,14 +1,10 @@
 """`HeldJobs` has the messages of named channels (jobs) that wait in this process for a receiver."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 import msgspec
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 HELD_JOBS: Final = 16_384
 HELD_BYTES: Final = 64 * 2**20

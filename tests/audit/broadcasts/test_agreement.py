@@ -1,7 +1,5 @@
 """The pipeline and the brute-force oracle agree on small random histories."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pyarrow.parquet as pq
@@ -15,8 +16,6 @@ from causalcast.trace import read_jsonl
 from tests.audit.local import judge
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     import pytest
 
 

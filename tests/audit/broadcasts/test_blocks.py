@@ -1,10 +1,8 @@
 """A clock in blocks is the clock in one piece, and leads to the same result, where logs contradict each other too."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -20,9 +18,6 @@ from tests.audit.agreement import Row, history, spoil
 from tests.audit.local import table
 from tests.audit.random_traces import trace
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def deliveries_first(rng: random.Random, rows: list[Row]) -> list[Row]:

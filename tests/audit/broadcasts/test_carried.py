@@ -1,9 +1,8 @@
 """Clock checks: public logs are valid, random valid clocks pass, and a clock that is off by anything is found."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -19,10 +18,6 @@ from tests.audit.local import run_audit
 from tests.effort import examples
 from tests.trace.inputs import document, span
 from tests.trace.public_logs import LOGS, excerpt_and_whole, items
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
 
 # ------------------------------------------------------------------------------------------- public logs
 

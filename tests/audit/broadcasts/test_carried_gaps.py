@@ -1,9 +1,7 @@
 """Logs that hold only some events: the order of what is there is judged, and only wrong clocks are called not valid."""
 
-from __future__ import annotations
-
 import itertools
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -13,9 +11,6 @@ from causalcast.trace.importers import ClockedEvent, write_import
 from tests.audit.carried import breaches, executions
 from tests.audit.local import run_audit
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 KEPT = st.lists(st.booleans(), min_size=14, max_size=14)
 

@@ -1,7 +1,5 @@
 """Clocks against sets, in each of the ways they are made."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

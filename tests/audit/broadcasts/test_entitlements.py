@@ -6,6 +6,7 @@ import json
 import random
 from collections import Counter
 from itertools import takewhile
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pyarrow.parquet as pq
@@ -14,6 +15,7 @@ import pytest
 from causalcast.audit import InputUnusable, assert_causal, audit_in_session
 from causalcast.audit.broadcasts import stages
 from causalcast.audit.broadcasts.causality import blocks
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.findings.outputs import to_json
 from causalcast.audit.broadcasts.live.window import RowWindow
 from causalcast.audit.broadcasts.logs.bundles import bundle, split
@@ -35,11 +37,8 @@ from tests.effort import examples
 from tests.simulation.memory import Memory
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from pyspark.sql import SparkSession
 
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
     from tests.audit.conftest import Command
 
 SECOND = 10**9

@@ -1,28 +1,22 @@
 """The sample of findings is the same whatever process comes first, and the file has them all."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyarrow.parquet as pq
 import pytest
 
 from causalcast.audit.broadcasts import stages
-from causalcast.audit.broadcasts.checks.violations import KINDS
+from causalcast.audit.broadcasts.causality.clock import Clock
+from causalcast.audit.broadcasts.checks.violations import KINDS, ProcessViolations
 from causalcast.audit.broadcasts.findings import file as findings_file
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.findings.collection import SAMPLE, Collection
 from causalcast.audit.broadcasts.findings.file import FindingsFile
 from causalcast.audit.broadcasts.logs.bundles import bundle
 from tests.audit.local import judge, table
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.audit.broadcasts.causality.clock import Clock
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 
 def replays(processes: int) -> tuple[Clock, list[ProcessViolations]]:

@@ -1,14 +1,14 @@
 """A later run on a trace that grew does what is new, and says what a run from the start says; killed or not."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os
 import random
 import shutil
 import signal
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -23,11 +23,6 @@ from tests.audit.executions import mutate
 from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, lines, log
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
 
 Row = dict[str, Any]
 THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")

@@ -1,7 +1,5 @@
 """Late joins, departures, returns, topics, crashes, evictions and absent logs, all at once, against the oracle."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

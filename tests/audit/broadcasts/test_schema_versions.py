@@ -1,10 +1,9 @@
 """A trace of another schema version is never judged: one line names the file and the version, whoever reads it."""
 
-from __future__ import annotations
-
 import gzip
 import json
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -16,10 +15,6 @@ from causalcast.cli import app
 from causalcast.trace import JsonLinesWriter, ParquetWriter, TraceEvent
 from tests.audit.local import run_audit
 from tests.audit.logs import PAIR
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
 
 Row = dict[str, Any]
 

@@ -3,11 +3,10 @@
 In each of these what is passed over would make the difference between pass and fail.
 """
 
-from __future__ import annotations
-
 import json
 import os
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -18,10 +17,6 @@ from causalcast.audit.reading.sources import find_inputs
 from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, log
 from tests.audit.logs import lines as lines_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
 
 THIRD = log("c", "deliver b:1", "deliver a:1", "deliver a:2")
 """Delivers an effect before its cause."""

@@ -1,8 +1,6 @@
 """Measures by time: told from the right clock, added up, and silent where the trace says nothing."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import pytest
@@ -11,10 +9,8 @@ from causalcast.audit.broadcasts.logs.bundles import bundle
 from causalcast.audit.broadcasts.measures.timeline import SLICES
 from causalcast.audit.broadcasts.stages import judge
 from causalcast.audit.reading.quarantine import NO_BAD_ROWS
+from causalcast.audit.result import TimeSeries, Transport
 from tests.audit.local import table
-
-if TYPE_CHECKING:
-    from causalcast.audit.result import TimeSeries, Transport
 
 Row = dict[str, Any]
 MS = 10**6

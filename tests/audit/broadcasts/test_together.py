@@ -11,17 +11,16 @@ from causalcast.audit.broadcasts.causality import many_topics as plain
 from causalcast.audit.broadcasts.causality.clock import build_clock
 from causalcast.audit.broadcasts.checks import replay
 from causalcast.audit.broadcasts.checks.replay import replay_logs
+from causalcast.audit.broadcasts.checks.violations import ProcessViolations
 from causalcast.audit.broadcasts.logs.bundles import bundle
 from causalcast.audit.broadcasts.logs.indexing import index_logs
+from causalcast.audit.broadcasts.logs.indices import LogBody, LogIndex
 from causalcast.audit.broadcasts.measures.sums import Measures
 from tests.audit.local import judge, table
 from tests.audit.random_traces import Row, trace
 
 if TYPE_CHECKING:
     import pytest
-
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
-    from causalcast.audit.broadcasts.logs.indices import LogBody, LogIndex
 
 
 def together(rows: list[Row]) -> list[tuple[LogIndex, LogBody]]:

@@ -1,11 +1,10 @@
 """Traces as they come: torn, misspelt, skewed. Each test is named after what it protects."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import tracemalloc
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -23,9 +22,6 @@ from causalcast.audit.reading.text import MAX_LINE
 from tests.audit.internals import run_command
 from tests.audit.local import judge, run_audit
 from tests.audit.logs import PAIR, lines, log
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def kinds(cases: list[Any]) -> list[tuple[str, str | None, str | None]]:

@@ -1,8 +1,6 @@
 """Traces whose verdict is known from elsewhere."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -11,9 +9,6 @@ from tests.audit.foreign_traces import shiviz_reliable_broadcast, synthetic, wri
 from tests.audit.local import judge, run_audit
 from tests.outside import PUBLIC_DATA
 from tests.trace.public_logs import EXCERPTS
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SYNTHETIC = PUBLIC_DATA / "synthetic"
 

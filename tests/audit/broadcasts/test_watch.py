@@ -7,6 +7,7 @@ import os
 import pickle
 import shutil
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -22,8 +23,6 @@ from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, lines, log
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from pyspark.sql import SparkSession
 
 

@@ -1,12 +1,11 @@
 """Logs that grow: the window comes to the batch audit's verdict in any order of arrival, and stays small."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import pytest
@@ -21,9 +20,6 @@ from tests.audit.local import judge, run_audit, table
 from tests.audit.logs import log
 from tests.audit.steady import Coming, Steady, Subscribing, Turning
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 Row = dict[str, Any]
 SEEDS = examples(gate=14, full=60)

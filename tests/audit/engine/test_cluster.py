@@ -1,12 +1,10 @@
 """Audits, the monitor and a sweep on a standalone cluster under `spark-submit`: one test, as JVMs start slowly."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -17,9 +15,6 @@ from causalcast.lab.sweeps import grid, summary
 from causalcast.lab.sweeps.task import judged
 from harness.processes import ROOT
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 DRIVER = """
 import sys

@@ -1,7 +1,5 @@
 """Both engines give the same results and write the same files; Spark is used as its users have it."""
 
-from __future__ import annotations
-
 import json
 import os
 import runpy
@@ -12,12 +10,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pyspark
 import pytest
+from pyspark.sql import SparkSession
 
 from causalcast.audit import InputUnusable, audit_in_session, run_audit
 from causalcast.audit.broadcasts import intake
@@ -35,9 +33,6 @@ from tests.audit.random_traces import trace
 from tests.cli.command import run as in_its_own_process
 from tests.cli.in_process import invoke
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
 
 
 @pytest.mark.parametrize("shared", [True, False])

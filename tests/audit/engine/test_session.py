@@ -1,19 +1,19 @@
 """Finding a Java, and saying what to do when there is none."""
 
-from __future__ import annotations
-
 import importlib.util
 import logging
 import os
 import signal
 import socket
 import subprocess
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 from unittest import mock
 from xml.etree import ElementTree
 
 import pytest
 from py4j.protocol import Py4JNetworkError
+from pyspark.sql import SparkSession
 
 from causalcast.audit import pipeline
 from causalcast.audit.engine.spark import SparkEngine
@@ -22,12 +22,6 @@ from causalcast.spark import daemon, javas, jobs, session
 from causalcast.spark.tuning import with_connector
 from tests.audit import internals
 from tests.audit.conftest import classic_only
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
 
 
 @pytest.fixture

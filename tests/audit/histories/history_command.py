@@ -1,7 +1,5 @@
 """The command `causalcast history` in this process."""
 
-from __future__ import annotations
-
 import io
 from contextlib import redirect_stderr, redirect_stdout
 from subprocess import CompletedProcess

@@ -1,7 +1,5 @@
 """The commands `import` and `history`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,10 +1,8 @@
 """One history in each form that Jepsen and AWDIT write, and what an operation that was set aside leaves open."""
 
-from __future__ import annotations
-
 import itertools
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -14,9 +12,6 @@ from causalcast.audit.histories.judge import check_history, judge_history
 from tests.audit.histories.transactions import CC, RYW, Txn, as_text, check, ops, oracle, passed_on, small, violated
 from tests.effort import examples
 from tests.trace.inputs import SAVED
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def invoked(*rows: str) -> str:

@@ -1,24 +1,19 @@
 """Client histories: the choice of a model, initial values, Jepsen's log lines, and Maelstrom's broadcast."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.histories.judge import check_history, judge_history
+from causalcast.audit.histories.result import HistoryResult
 from tests.audit.histories.history_command import run
 from tests.audit.histories.transactions import CC, MR, RYW, Txn, as_text, ops, violated
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.audit.histories.result import HistoryResult
 
 
 def check(tmp_path: Path, text: str, name: str = "h.json", **options: Any) -> HistoryResult:

@@ -1,10 +1,8 @@
 """Histories of transactions, and their brute-force oracle."""
 
-from __future__ import annotations
-
 import itertools
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from hypothesis import strategies as st
 
@@ -12,11 +10,7 @@ from causalcast.audit.histories.guarantees import GUARANTEES
 from causalcast.audit.histories.history import OK, ClientHistory, KeyRead, KeyWrite
 from causalcast.audit.histories.judge import check_history
 from causalcast.audit.histories.reading import Loaded
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.audit.histories.result import HistoryResult
+from causalcast.audit.histories.result import HistoryResult
 
 RYW, MR, MW, WFR, CC = GUARANTEES
 

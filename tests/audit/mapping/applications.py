@@ -1,7 +1,5 @@
 """Faulty runs as applications log them, each with its mapping and the findings that were planted."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,22 +1,18 @@
 """Random runs as traces, and the same runs as logs in the shapes that services and their collectors write."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io
 import json
 import random
 import uuid
+from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 Record = dict[str, Any]
 

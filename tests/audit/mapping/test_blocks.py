@@ -1,7 +1,5 @@
 """A block gives the same events and the same tally by columns as record by record, whatever lines it has."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,14 +1,12 @@
 """The manual's services on a real NATS server: one mapping passes the healthy run and finds each of three bugs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import runpy
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -17,9 +15,6 @@ from harness.processes import SyncChild
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
 from tests.outside import SAMPLES
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[3]
 EXAMPLE = ROOT / "examples" / "audit" / "nats"

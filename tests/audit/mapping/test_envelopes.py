@@ -1,7 +1,5 @@
 """Any log, with any mapping or preset, in any envelope, gives the findings of the plain files."""
 
-from __future__ import annotations
-
 import bz2
 import contextlib
 import gzip

@@ -1,7 +1,5 @@
 """The guess gives the findings of the true mapping, or says what it doubts and gives no verdict."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import pickle

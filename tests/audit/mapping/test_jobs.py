@@ -1,7 +1,5 @@
 """Under each worker's preset: a worker that hangs, ids of any form, and ids that are used again."""
 
-from __future__ import annotations
-
 import uuid
 from datetime import datetime, timedelta
 

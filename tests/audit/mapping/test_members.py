@@ -1,7 +1,5 @@
 """Every process whose log was read is a member of a broadcast, and logs that could hide a loss get no pass."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

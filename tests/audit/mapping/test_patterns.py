@@ -1,7 +1,5 @@
 """A template means what it has meant as an expression of Python's `re`, and never backtracks."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import InputUnusable, assert_causal, audit_in_session, pipeline
+from causalcast.audit import AuditResult, InputUnusable, assert_causal, audit_in_session, pipeline
 from causalcast.audit.broadcasts import broadcast, intake
 from causalcast.audit.broadcasts.mapped import intake as mapped
 from causalcast.audit.reading import reader, storage
@@ -23,8 +23,6 @@ from tests.effort import examples
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-
-    from causalcast.audit import AuditResult
 
 
 def essence(result: AuditResult) -> tuple:

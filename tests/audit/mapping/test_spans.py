@@ -1,7 +1,5 @@
 """Spans are matched by their context. `conformance.test_audit_of_spans` has recorded those of real instrumentations."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

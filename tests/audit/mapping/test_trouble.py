@@ -1,11 +1,9 @@
 """Logs and mappings on an operator's bad days: the right verdict, or a message that names the cause."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import random
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -17,9 +15,6 @@ from tests.audit.internals import run_command
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, START, json_lines, logfmt, mapping, record, run, sheet, story, write
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 HEALTHY = story(*(f"shop published {n} t" for n in "abcd"), *(f"mail handled {n} t" for n in "abcd"))
 TOML = """# größe

@@ -1,25 +1,18 @@
 """`watch` with a mapping shows each habit once, with ids and lines, wherever its steps fall."""
 
-from __future__ import annotations
-
 import random
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
-from causalcast.audit import watch
+from causalcast.audit import Finding, watch
 from causalcast.audit.broadcasts.findings.habits import HABITS
 from causalcast.audit.broadcasts.live import translator
 from causalcast.audit.broadcasts.live import watcher as watching
 from causalcast.audit.mapping.file import load_mapping
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import MAPPING, SHAPES, by_service, json_lines, mapping, record, run, story, write
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.audit import Finding
 
 SWAPPED = story("shop published a t", "shop published b t", "mail handled b t", "mail handled a t")
 

@@ -1,7 +1,5 @@
 """The presets on the logs of real workers, which `conformance.test_audit_of_workers` has recorded, and on variants."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta
 

@@ -1,16 +1,10 @@
 """The rules of `docs/addons/audit/queues.md` by plain loops over all events, sharing nothing with the queries."""
 
-from __future__ import annotations
-
 import itertools
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
-from tests.audit.queues.runs import GROUPS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from tests.audit.queues.runs import Record, Setting
+from tests.audit.queues.runs import GROUPS, Record, Setting
 
 
 class Case(NamedTuple):

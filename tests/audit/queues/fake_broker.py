@@ -1,7 +1,5 @@
 """What the audit asks of librdkafka, for a topic in memory. `tools/conformance` has the same cases on a real broker."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import dataclass, field
 from types import SimpleNamespace

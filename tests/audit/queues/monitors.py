@@ -1,7 +1,5 @@
 """The monitor without Spark and without a clock."""
 
-from __future__ import annotations
-
 from causalcast.audit.mapping import records as record_chunks
 from causalcast.audit.mapping.extraction import Extractor
 from causalcast.audit.mapping.file import load_mapping

@@ -1,12 +1,8 @@
 """Runs of a queue as log records: written by hand, or drawn at random with every kind of fault."""
 
-from __future__ import annotations
-
+import random
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    import random
+from typing import Any
 
 Record = dict[str, Any]
 

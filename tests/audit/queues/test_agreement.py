@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
@@ -24,8 +25,6 @@ from tests.audit.queues.runs import LIFETIME, Setting, faulty_run, healthy_run, 
 from tests.effort import examples
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from pyspark.sql import SparkSession
 
 

@@ -1,7 +1,5 @@
 """A loss that a backlog leaves undecided says so, and names the option that decides it."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,10 +1,8 @@
 """No pass for what could not be judged, no single line that decides, and no blame for a damaged log."""
 
-from __future__ import annotations
-
 import json
 import random
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,9 +13,6 @@ from tests.audit.local import run_audit
 from tests.audit.mapping.logs import write
 from tests.audit.queues.runs import mapping, story
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 OFFSETS = {"partition": "partition", "offset": "offset"}
 

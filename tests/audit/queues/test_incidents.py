@@ -1,7 +1,5 @@
 """An incident says what its findings share and what happened then, and no more than the logs show."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime, timedelta
 from pathlib import Path

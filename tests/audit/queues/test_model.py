@@ -1,8 +1,6 @@
 """What real systems have: pipelines, aborted publications, batches, and promises on whole keys and topics."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +11,6 @@ from tests.audit.mapping.logs import write
 from tests.audit.queues.monitors import Monitor
 from tests.audit.queues.runs import mapping, story
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 HOPS = {"raw": ["enrich"], "rich": ["sink"], "done": ["store"]}
 ROUTES = {"raw": {"enrich": "rich"}, "rich": "done"}

@@ -1,7 +1,5 @@
 """Logs of plain text: patterns, presets, and the guess."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

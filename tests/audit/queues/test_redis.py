@@ -1,11 +1,9 @@
 """The manual's consumer group on a real Redis: one mapping passes the healthy runs and names each fault."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,9 +11,6 @@ from causalcast.audit import InputUnusable
 from harness.store_sites import redis_server
 from tests.audit.local import run_audit
 from tests.outside import SAMPLES
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ROOT = Path(__file__).parents[3]
 EXAMPLE = ROOT / "examples" / "audit" / "redis"

@@ -1,25 +1,18 @@
 """Each rule of a queue on the smallest logs that show it, and what a user then reads."""
 
-from __future__ import annotations
-
 import json
 import re
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
-from causalcast.audit import InputUnusable, watch
+from causalcast.audit import AuditResult, InputUnusable, watch
 from causalcast.audit.reading import reader
 from tests.audit.internals import run_command
 from tests.audit.local import run_audit
 from tests.audit.mapping.logs import json_lines, write
 from tests.audit.queues.runs import mapping, story
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.audit import AuditResult
 
 OFFSETS = {"id": None, "partition": "partition", "offset": "offset"}
 

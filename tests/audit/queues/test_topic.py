@@ -1,7 +1,5 @@
 """The topic may explain a gap, and never hides one. The logs' times bound what is read of it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

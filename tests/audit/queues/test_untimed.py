@@ -1,7 +1,5 @@
 """Where times cannot tell, a message is lost only if the order of lines shows that its group has gone past it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.audit.local import run_audit

@@ -1,11 +1,9 @@
 """`causalcast watch` on the folder of a queue: findings, metrics, restarts and refusals."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import urllib.request
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -16,9 +14,6 @@ from harness.ports import free_address
 from tests.audit.internals import run_command
 from tests.audit.mapping.logs import json_lines, write
 from tests.audit.queues.runs import story
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MAPPING = '[fields]\nprocess="process"\nevent="event"\nid="id"\ntime="time"\ntopic="topic"\n'
 MAPPING += '[events]\npublished="published"\nacknowledged="acknowledged"\n'

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
@@ -14,8 +15,6 @@ from causalcast.audit.reading.quarantine import bad_rows
 from causalcast.audit.reading.sources import find_inputs
 from tests.audit.logs import log
 
-if TYPE_CHECKING:
-    from pathlib import Path
 if TYPE_CHECKING:
     from pathlib import Path
 if TYPE_CHECKING:

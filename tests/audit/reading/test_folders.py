@@ -1,13 +1,11 @@
 """Every file in a folder is read or accounted for, and a rotated log is one log, for `audit` and for `watch`."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import json
 import os
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
@@ -22,9 +20,6 @@ from tests.audit.reading.files import THIRD, parquet, read
 from tests.audit.reading.writers import json_lines, outcome, sheet, trace
 from tests.effort import examples
 from tests.trace.inputs import write
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SUSPECT: dict[str, str | bytes] = {
     "tokyo.log": json_lines(THIRD),

@@ -1,12 +1,11 @@
 """Unusable rows and files are named with file, line, field and what was expected; nothing is misread or crashes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -23,9 +22,6 @@ from tests.audit.reading.files import parquet, read
 from tests.audit.reading.writers import TEXTS, flat, json_lines, sheet, trace
 from tests.effort import examples
 from tests.trace.inputs import SAVED, mutations, write
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize(

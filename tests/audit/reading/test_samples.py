@@ -1,20 +1,16 @@
 """Files as people have them, through the commands. The other tests here make their own files of each kind."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from causalcast.cli import app
 from tests.outside import SAMPLES
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    Command = Callable[..., tuple[Any, str]]
+type Command = Callable[..., tuple[Any, str]]
 
 pytestmark = pytest.mark.outside
 TLC = r'State \d+: <(?<event>.*)>\n/\\ Host = (?<host>\S+)\n/\\ Clock = "(?<clock>.*)"'

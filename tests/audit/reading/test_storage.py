@@ -1,18 +1,17 @@
 """Paths and URIs are searched, read and written alike: on a mock for every scheme, and on MinIO if installed."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os
 import shutil
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 from pyarrow import fs
+from pyspark.sql import SparkSession
 
 from causalcast.audit.broadcasts.live.watcher import state_folder
 from causalcast.audit.errors import InputUnusable
@@ -26,12 +25,6 @@ from tests.audit.local import run_audit
 from tests.audit.logs import PAIR, log
 from tests.audit.reading.files import THIRD, parquet
 from tests.audit.reading.writers import json_lines, outcome, sheet
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from pyspark.sql import SparkSession
 
 FILES = {
     "run 1/a.jsonl": json_lines(PAIR[2:3]).encode(),

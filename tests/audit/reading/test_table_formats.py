@@ -1,8 +1,6 @@
 """A Delta table is read as its log says or refused by name, however its files are named; other formats are refused."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -12,9 +10,6 @@ from causalcast.audit.errors import InputUnusable
 from tests.audit.local import run_audit
 from tests.audit.logs import log
 from tests.audit.reading.files import commit
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ANN = log("ann", "broadcast ann:1", "broadcast ann:2")
 WHOLE, LOSSY = log("b b", "deliver ann:1", "deliver ann:2"), log("b b", "deliver ann:1")

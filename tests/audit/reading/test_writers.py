@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import duckdb
@@ -16,8 +17,6 @@ from tests.effort import examples
 from tests.trace.inputs import SAVED
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from pyspark.sql import SparkSession
 
 SEEDS = st.integers(0, 2**20)

@@ -1,13 +1,13 @@
 """Rows written as other programs write them, by those programs where they are libraries."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json
 import random
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import duckdb
 import fastparquet
@@ -16,10 +16,6 @@ import polars as pl
 
 from tests.audit.executions import Execution, mutate
 from tests.audit.local import run_audit
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 Rows = list[dict[str, Any]]
 COLUMNS = ("process", "seq", "event", "origin", "counter", "topic", "peer", "time_ns", "payload_bytes", "context")

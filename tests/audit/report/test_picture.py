@@ -1,7 +1,5 @@
 """Pictures: every event and mark is there, in order, within its width, and no name can act instead of show."""
 
-from __future__ import annotations
-
 from typing import Any
 from xml.etree import ElementTree
 

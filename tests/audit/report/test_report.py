@@ -1,12 +1,10 @@
 """The report: whole or not there, true to its result at any size, inert whatever a trace holds, sound in a browser."""
 
-from __future__ import annotations
-
 import json
 import re
 from html.parser import HTMLParser
 from itertools import pairwise
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from rich.console import Console
@@ -34,9 +32,6 @@ from tests.audit.results import (
     hostile,
     large,
 )
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class Page(HTMLParser):

@@ -1,28 +1,23 @@
 """The report in a real browser: opened from disk, read, searched and followed as a person would, by key and pointer."""
 
-from __future__ import annotations
-
 import json
 import shutil
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
+from selenium.webdriver import Chrome
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.remote.webelement import WebElement
 
 from causalcast.audit.report import render_report
 from tests.audit.local import run_audit
 from tests.audit.results import FAIL, PASS, RESULTS
 from tests.browser import chromium
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from selenium.webdriver import Chrome
-    from selenium.webdriver.remote.webelement import WebElement
 
 # How far the text of every element that has some stands out from what is painted behind it, as WCAG 2 counts it.
 CONTRASTS = """

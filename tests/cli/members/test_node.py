@@ -1,15 +1,13 @@
 """`causalcast node`: lines in, events out."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json
 import os
 import signal
 import subprocess
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 from unittest import mock
 
 import pytest
@@ -21,9 +19,6 @@ from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
 from tests.waiting import PATIENCE_S, wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 NAMES = ("london", "paris", "tokyo")
 

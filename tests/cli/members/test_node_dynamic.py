@@ -1,14 +1,13 @@
 """`causalcast node --stack tcb-dynamic` in real processes: joins, a leave, `kill -9`, `causalcast evict`, SIGSTOP."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -18,9 +17,6 @@ from harness.ports import free_ports
 from tests.audit.local import judge
 from tests.cli.command import Node, assert_one_line, run
 from tests.waiting import PATIENCE_S, wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class Group:

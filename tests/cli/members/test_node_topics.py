@@ -1,14 +1,12 @@
 """`causalcast node` where members publish to topics, and where they come and go."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal
 import socket
 import subprocess
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -19,9 +17,6 @@ from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.cli.command import COMMAND, ENVIRONMENT, Node, assert_one_line, run
 from tests.waiting import PATIENCE_S
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """A node under a supervisor: settings, probes, `sd_notify`, and founding a group by hand."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

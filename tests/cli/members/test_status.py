@@ -1,24 +1,19 @@
 """`causalcast status`, `members` and the metrics of a running node."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
 import signal
 import socket
 import urllib.request
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from harness.ports import free_ports
 from tests.cli.command import Node, assert_one_line, run
 from tests.waiting import PATIENCE_S
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 class Pair:

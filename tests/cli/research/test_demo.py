@@ -1,7 +1,5 @@
 """`causalcast demo`, made short: real processes on six stacks, judged and measured on Spark."""
 
-from __future__ import annotations
-
 import importlib.util
 import io
 import re

@@ -1,18 +1,13 @@
 """`causalcast explore` and `simulate --replay`: verdicts, files, and what cannot be used."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from causalcast.protocols import STACKS
 from tests.cli.command import assert_one_line, run
 from tests.cli.in_process import invoke
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_a_stack_that_keeps_its_promises() -> None:

@@ -1,9 +1,7 @@
 """A stack in a file of one's own, through the commands."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -12,9 +10,6 @@ from causalcast.cli.common import progress
 from causalcast.simulation.simulator import simulator
 from tests.cli.command import assert_one_line, run
 from tests.simulation import own_stacks
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 FILE = own_stacks.__file__
 

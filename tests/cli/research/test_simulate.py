@@ -1,17 +1,12 @@
 """The options of `causalcast simulate`."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.cli.command import assert_one_line, run
 from tests.cli.in_process import invoke
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 NETWORK = {"delay": {"model": "weibull", "baseline_ns": 10_000_000}, "bits_per_second": 10_000_000}
 WORKLOAD = {"workload": "replies", "first": 2}

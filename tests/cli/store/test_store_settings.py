@@ -1,7 +1,5 @@
 """The store takes settings as people and platforms give them, and shows no password."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The comparison of replicas: it finds what was planted, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

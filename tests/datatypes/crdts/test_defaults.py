@@ -1,7 +1,5 @@
 """A default loses to every assignment that it has not seen, alone or inside a batch."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import nullcontext, suppress
 

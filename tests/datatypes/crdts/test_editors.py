@@ -1,7 +1,5 @@
 """Positions, versions and UTF-16, against a model in which every character is unique; and boards."""
 
-from __future__ import annotations
-
 import itertools
 import pickle
 import random

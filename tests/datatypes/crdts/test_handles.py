@@ -1,7 +1,5 @@
 """Handles behave as Python's own types do, and what looks like a write is one or raises."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import operator

@@ -1,7 +1,5 @@
 """A map in pieces is the same map, and no step handles more than a bounded part of it."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """Every type against its specification: after each step of random schedules, and in all orders of a few operations."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

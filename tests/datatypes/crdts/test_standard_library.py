@@ -4,8 +4,6 @@ Debian keeps these tests in the package libpython3.X-testsuite. Without it, thos
 are taken.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The types as users meet them: alone like Python's own, and the documented conflicts."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """A change tells what a value was before, and whether it has expired."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

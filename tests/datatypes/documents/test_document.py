@@ -1,10 +1,9 @@
 """Batches, changes, tokens and stored rows; bad input leaves nothing half done."""
 
-from __future__ import annotations
-
 import contextlib
 import random
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -19,13 +18,9 @@ from causalcast.datatypes.core.errors import (
     WrongTypeError,
 )
 from causalcast.datatypes.core.timeline import Token
+from causalcast.datatypes.documents.changes import Change
 from causalcast.model import PayloadTooLargeError
 from tests.datatypes.network import PAYLOAD_LIMIT, Member, Network
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.documents.changes import Change
 
 CYCLE: list[Any] = []
 CYCLE += [CYCLE, CYCLE]

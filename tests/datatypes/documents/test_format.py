@@ -1,7 +1,5 @@
 """The rows that each format version stored still open: every type settled, with timestamps, and in the log."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A shortened token stands for the same cut as the whole one."""
 
-from __future__ import annotations
-
 from causalcast.datatypes.core.timeline import Token
 from tests.datatypes import internals
 

@@ -1,7 +1,5 @@
 """A batch that fails leaves no trace, and costs what it wrote."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sys

@@ -1,7 +1,5 @@
 """Values that go with their process, and entries that go at their deadline."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.datatypes import InvalidValueError, WrongTypeError

@@ -1,7 +1,5 @@
 """Migrations exclude each other, whatever fails, while other writes go on."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Values are exported and loaded with their types."""
 
-from __future__ import annotations
-
 import math
 import re
 from datetime import UTC, date, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """What a replica tells of a lost batch."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

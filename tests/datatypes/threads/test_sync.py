@@ -1,7 +1,5 @@
 """The blocking replica, with real threads and forks."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import multiprocessing

@@ -1,7 +1,5 @@
 """Workers in the slots of a folder, on the network of a cluster. `tools/conformance/test_web.py` has real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

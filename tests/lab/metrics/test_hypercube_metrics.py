@@ -1,7 +1,5 @@
 """What is measured of trees of the hypercube, of packets, and of how long messages wait."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

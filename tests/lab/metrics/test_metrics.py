@@ -1,9 +1,7 @@
 """What is measured: histograms and their statistics, and that a seed repeats all but CPU times."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -16,9 +14,6 @@ from causalcast.lab.sweeps.task import Wishes, execute, measure
 from causalcast.protocols import stack
 from causalcast.simulation import Simulator, process_names
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ALL = b"""
 title = "All probes"

@@ -1,7 +1,5 @@
 """The probes of causal order."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.lab.experiment import parse

@@ -1,12 +1,10 @@
 """What overlays are measured by, against arithmetic that can be done by hand; and the replayed figures."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
-from causalcast.lab.metrics import CALCULATIONS, MetricOptionsError, probe
+from causalcast.lab.metrics import CALCULATIONS, MetricOptionsError, Probe, probe
 from causalcast.lab.metrics.overlay import (
     Comings,
     Links,
@@ -20,9 +18,6 @@ from causalcast.lab.metrics.overlay import (
 from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Crash, Network, Turnover, Uniform
-
-if TYPE_CHECKING:
-    from causalcast.lab.metrics import Probe
 
 MS = NS_PER_MS
 SECOND = 1000 * MS

@@ -1,15 +1,13 @@
 """Probes of publish/subscribe against trees, queues and waits that can be worked out by hand (de Araujo 2019, 5.6)."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import CALCULATIONS, probe
+from causalcast.lab.metrics import CALCULATIONS, Measured, probe
 from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps.observe import prepare
 from causalcast.simulation import (
@@ -24,9 +22,6 @@ from causalcast.simulation import (
     Stream,
     Uniform,
 )
-
-if TYPE_CHECKING:
-    from causalcast.lab.metrics import Measured
 
 MS = NS_PER_MS
 PACKETS = Network(Constant(100 * MS), fifo=False, processing_ns=MS, transmission_ns=MS, tick_ns=MS)

@@ -1,7 +1,5 @@
 """Experiments answer to the names that they had in 0.1.0."""
 
-from __future__ import annotations
-
 import json
 
 from typer.testing import CliRunner

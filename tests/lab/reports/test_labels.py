@@ -1,8 +1,6 @@
 """Labels and legends that an experiment sets."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -11,9 +9,6 @@ from causalcast.lab.experiment import load
 from causalcast.lab.reports import latex, plots
 from causalcast.lab.sweeps.summary import Summary, SummaryCell, this_machine
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 CELLS = tuple(
     SummaryCell({"messages": 3, "stack": stack, "nodes": nodes}, {"entries": {"median": (nodes,)}})

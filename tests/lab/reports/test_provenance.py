@@ -1,7 +1,5 @@
 """A figure says "published" only of a number that a work prints."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.lab.experiment import load

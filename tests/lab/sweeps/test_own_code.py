@@ -1,15 +1,14 @@
 """Experiments with code and files of one's own: keys, workers, limits, warm-up, export."""
 
-from __future__ import annotations
-
 import pickle
 import shutil
 import sys
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow.parquet as pq
@@ -32,9 +31,6 @@ from causalcast.simulation import Broadcasts, InvalidModelError, simulate
 from causalcast.simulation.simulator import watchdog
 from causalcast.simulation.simulator.trial import try_out
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 HEAD = 'title = "t"\nsource = "s"\nshows = "w"\n'
 OWN_PROBE = """

@@ -1,7 +1,5 @@
 """Sweeps on Spark: nothing is run twice, nothing half done is taken for done, and a run's end is its own."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

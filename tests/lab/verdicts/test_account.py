@@ -1,10 +1,9 @@
 """The account of the cited works: claims, published values in figures, and the page."""
 
-from __future__ import annotations
-
 import re
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -22,9 +21,6 @@ from causalcast.lab.verdicts.estimate import estimate
 from tests.lab.made_results import experiment, results, size
 from tests.lab.miniatures import BUNDLED
 from tests.lab.tiny import write_tiny
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 PLOT = Plot("1", "t", "size", "nodes", "mean", series=("stack",), log_y=True)
 

@@ -1,7 +1,5 @@
 """Verdicts on results made by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The comparison figure by figure, and the rules that keep a check from passing or failing for nothing."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

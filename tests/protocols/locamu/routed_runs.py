@@ -4,8 +4,6 @@ Links are FIFO and durable, and each may stall for long. Timers fire at any mome
 it returns, from its snapshot. A node that replaces `r.1` is called `r.1+`, which `World` has no way to say.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Random trees under random schedules."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Every schedule of small lines of `locamu`, and the schedule that fails when one of its rules is taken out."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

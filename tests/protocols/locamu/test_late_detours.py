@@ -1,7 +1,5 @@
 """A node and its grandparent speak for the first time long after the join, perhaps only under a new parent."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Lean trees: their links, gaps in place of evictions, nodes that cannot reach each other, and the upgrade."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

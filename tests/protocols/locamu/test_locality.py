@@ -1,7 +1,5 @@
 """What stays off a site's line: the topics for one node and for its ancestors, and the backlog of an ancestor."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

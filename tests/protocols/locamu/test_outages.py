@@ -1,7 +1,5 @@
 """A routed tree keeps its order when nodes go, and others take their positions, while a near node is cut off."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The examples of Santos 2019, and the schedules on which its algorithm 1 fails as printed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The stacks on trees under random schedules."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.protocols.locamu.process import LOCAMU

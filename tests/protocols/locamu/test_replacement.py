@@ -1,7 +1,5 @@
 """Inner nodes and roots of `locamu` that are replaced."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

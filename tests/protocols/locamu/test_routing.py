@@ -1,7 +1,5 @@
 """`locamu(routed=true)`: random schedules, its cost, and for each of its rules a schedule that fails without it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

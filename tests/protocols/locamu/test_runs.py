@@ -1,7 +1,5 @@
 """A node that takes runs in one step acts as one that takes each message singly, and may collect at any moment."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -4,20 +4,15 @@ A mutant is the text of an ordering module with a few replacements, compiled as 
 occur exactly once, so a change of the protocol that a mutant no longer fits is noticed.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from causalcast.protocols import STACKS
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Stack
+from causalcast.protocols import STACKS, Stack
 
 ORDERINGS = {
     "tcb": ("fixed_tcb", "TCB"),

@@ -1,7 +1,5 @@
 """Mistakes that could be made while writing these protocols: off by one, a missing update, two lines swapped."""
 
-from __future__ import annotations
-
 from tests.protocols.mutants import Mutant
 
 PLAUSIBLE = (

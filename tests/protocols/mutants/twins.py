@@ -1,7 +1,5 @@
 """Mistakes of the listings for vectors (Younes 2023, algorithms 3 and 7), and likely ones, in the twins of tcb."""
 
-from __future__ import annotations
-
 from tests.protocols.mutants import Mutant
 
 TWINS = (

@@ -1,20 +1,15 @@
 """What an ordering says of its cost, against small cases counted by hand (Younes 2023, sections 8.3.1 and 8.4)."""
 
-from __future__ import annotations
-
 import pickle
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from causalcast.model import UnsupportedByStackError
-from causalcast.protocols import stack
+from causalcast.protocols import StackProcess, stack
 from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.ordering.meter import Meter
 from causalcast.simulation.world.world import Receive, Take, World
-
-if TYPE_CHECKING:
-    from causalcast.protocols import StackProcess
 
 NAMES = ("ann", "bob", "cat")
 

@@ -1,7 +1,5 @@
 """What users of other systems reported broken, and what no correct member sends, against the tcb process itself."""
 
-from __future__ import annotations
-
 import sys
 from itertools import pairwise
 from typing import Any

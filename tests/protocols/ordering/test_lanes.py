@@ -1,23 +1,19 @@
 """Packed vectors against tuples; `tcb` when its counts outgrow their lanes."""
 
-from __future__ import annotations
-
 import random
 import struct
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from causalcast.model import Tag
 from causalcast.protocols import stack
 from causalcast.protocols.ordering.lanes import Lanes, Minima
 from causalcast.protocols.ordering.meter import Meter
 from causalcast.simulation.world.world import Receive, Take, World
 from tests.protocols import internals
-
-if TYPE_CHECKING:
-    from causalcast.model import Tag
 
 LANES = st.builds(Lanes, st.integers(1, 9), st.sampled_from([8, 16, 32, 64]))
 

@@ -1,7 +1,5 @@
 """The vector twins of tcb, and tcb without stability: what they share, where they differ, and what they refuse."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -5,13 +5,13 @@ break takes links to everybody else it knows, so that the overlay stays in one p
 passed are left out: a search that may fire them at any time would see every attempt abandoned at every step.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
-from causalcast.protocols import STACKS
+from causalcast.model import Event, Message, ProcessId, Roster, Tag
+from causalcast.protocols import STACKS, Port, Random, Stack, Timer
 from causalcast.protocols.overlay.cptcast import MISSING_TIMER as CPTCAST_MISSING
 from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import Path
@@ -20,12 +20,6 @@ from causalcast.protocols.overlay.pruning import PRUNING_TIMER
 from causalcast.protocols.overlay.safelinks import LINK_TIMER
 from causalcast.protocols.port import WireMessage
 from tests.protocols import internals
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.model import Event, Message, ProcessId, Roster, Tag
-    from causalcast.protocols import Port, Random, Stack, Timer
 
 Edges = tuple[tuple[str, str], ...]
 

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from causalcast.protocols.overlay.path import PathMessage
 from causalcast.protocols.overlay.safelinks import Along
+from tests.protocols.overlay.drawn import Edges
 
 if TYPE_CHECKING:
     from causalcast.simulation.world.world import World
-    from tests.protocols.overlay.drawn import Edges
 
 LINE: Edges = (("A", "B"), ("B", "D"))
 OVER_B = {("A", "D"): ("A", "B", "D"), ("D", "A"): ("D", "B", "A")}

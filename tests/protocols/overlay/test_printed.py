@@ -1,7 +1,5 @@
 """`printed=true` follows the listings of CPTCast, Plumtree and PC-broadcast; and Spray with contacts of a choice."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from dataclasses import replace

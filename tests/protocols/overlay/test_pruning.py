@@ -1,9 +1,7 @@
 """A broadcast tree settles whoever sends, and payloads keep to it at any rate. Times are virtual."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -22,10 +20,7 @@ from causalcast.simulation.world.process import WorldPort
 from causalcast.simulation.world.steps import Fire, Receive
 from causalcast.simulation.world.world import World
 from tests.protocols import internals
-from tests.protocols.overlay.drawn import drawn
-
-if TYPE_CHECKING:
-    from tests.protocols.overlay.drawn import Edges
+from tests.protocols.overlay.drawn import Edges, drawn
 
 TREES = ("plumtree", "cptcast")
 NAMES = ("a", "b", "c", "d", "e")

@@ -1,20 +1,16 @@
 """Mistakes of the printed listings, and of middleware that people built, put back: each in a variant of one class."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
+from causalcast.model import ProcessId
 from causalcast.protocols.overlay.cptcast import Announce, CPTCast, Queue
+from causalcast.protocols.overlay.history.identity import MessageId
 from causalcast.protocols.overlay.path import PathMessage
 from causalcast.protocols.overlay.pc import PC, Pong
 from causalcast.protocols.overlay.plumtree import Plumtree
 from causalcast.protocols.overlay.prc import PRC, Ack
 from causalcast.protocols.overlay.safelinks import Broken
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import WireMessage
 
 
 class NothingIsMarked(PRC):

@@ -5,8 +5,6 @@ histories when something is amiss, and gives way by joining anew. It decides onl
 histories are read by the checks alone, which raise `BrokenError`. `Fleet(kind, seed, print).run()` shows one run.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from dataclasses import dataclass, field

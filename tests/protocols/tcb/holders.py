@@ -6,8 +6,6 @@ sees every dot as delivered, and so judges order, tags and stability through all
 it checks itself, and raises `BrokenError`.
 """
 
-from __future__ import annotations
-
 import pickle
 import re
 from dataclasses import fields

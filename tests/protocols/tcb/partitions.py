@@ -1,15 +1,10 @@
 """Steps of a world of TCB while its network is partitioned."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection
+from typing import Any
 
 from causalcast.simulation.world.steps import Receive
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.simulation.world.world import World
+from causalcast.simulation.world.world import World
 
 
 def member(run: World, name: str) -> Any:

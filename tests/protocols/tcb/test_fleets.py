@@ -1,7 +1,5 @@
 """`tcb-dynamic` and its judge of forks under random schedules, and the small cases that those have shown to matter."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import permutations

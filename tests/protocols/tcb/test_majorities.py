@@ -1,7 +1,5 @@
 """Two sides of a partition never both count a majority, in whichever moment of some leaves the network splits."""
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import combinations, product
 

@@ -1,7 +1,5 @@
 """`tcb-dynamic`: cases of joins, leaves and evictions by hand, and drawn ones judged by the brute-force checker."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import random

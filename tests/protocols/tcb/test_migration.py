@@ -1,7 +1,5 @@
 """Groups of `tcb`, stopped at a random moment, go on as `tcb-dynamic` and admit a member at once."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """The two sides of a split merge and lose nothing, whatever chain of replacements each side has gone through."""
 
-from __future__ import annotations
-
 from itertools import combinations, permutations
 
 import pytest

@@ -1,20 +1,15 @@
 """Worlds of `tcb-dynamic`, their drawn schedules and their judge."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
+from causalcast.model import ProcessId
 from causalcast.protocols import stack
 from causalcast.simulation.world.properties import Judge, own_tables
 from causalcast.simulation.world.steps import CrashStep, Fire, JoinStep, LeaveStep, Receive, Suspect, Take
 from causalcast.simulation.world.world import World
 from tests.effort import examples
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
 
 STACK = stack("tcb-dynamic")
 

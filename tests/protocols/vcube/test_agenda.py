@@ -1,7 +1,5 @@
 """A process of `vcube-ps` that follows its `Agenda` acts as one that looks at every topic in every period."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

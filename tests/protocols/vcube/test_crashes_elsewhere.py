@@ -1,7 +1,5 @@
 """What a crash costs on the stacks of de Araujo 2019 with a single root: P2, and never P1 or P3."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.protocols import stack

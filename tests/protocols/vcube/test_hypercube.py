@@ -1,17 +1,12 @@
 """Golden values of de Araujo 2019, section 2.4, and the arithmetic against the definitions for any size."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
 from causalcast.protocols.vcube.topology import hypercube
 from causalcast.protocols.vcube.topology.hypercube import cluster, everyone, first_child
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ALL = everyone(8)
 

@@ -1,7 +1,5 @@
 """Each capability on each deployable stack: it works if the stack declares it, or is refused with advice that holds."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Every stack does at a restart what the registry says of it, and no group splits in silence."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A group as an application sees it, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import asynccontextmanager

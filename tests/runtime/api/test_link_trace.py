@@ -1,7 +1,5 @@
 """`link_trace`: a row for each frame that a member on sockets sends or receives."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,25 +1,18 @@
 """Events that come again, programs that only send, and calls from elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 import os
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from msgspec.structs import astuple
 
 import causalcast
-from causalcast import Delivered, EvictedError, JoinError, NoRoomError, Stable
+from causalcast import Delivered, EvictedError, Group, JoinError, NoRoomError, Stable
 from tests.clock import until
 from tests.runtime.cluster import members, run
 from tests.runtime.crowd import audited, crowd, events
 from tests.runtime.internals import folded_spans
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast import Group
 
 
 async def delivered(group: Group) -> Delivered:

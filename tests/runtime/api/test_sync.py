@@ -1,7 +1,5 @@
 """A member in a program with threads and no event loop."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """`async for message in topic`, and the other conveniences of topics, on both publish/subscribe systems."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

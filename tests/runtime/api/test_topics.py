@@ -1,9 +1,7 @@
 """Topics on real sockets."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -21,9 +19,6 @@ from causalcast.cli.members.node_output import event_line
 from causalcast.model import Roster
 from causalcast.trace import read_jsonl
 from tests.runtime.cluster import applications, members, proxies, run
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_a_topic_has_its_own_order_and_goes_into_the_trace(tmp_path: Path) -> None:

@@ -1,9 +1,7 @@
 """What a group writes to its trace."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +11,6 @@ from causalcast.runtime.transport.frames import HEADER
 from causalcast.trace import TraceEvent, read_jsonl
 from tests.runtime.cluster import applications, members, run
 from tests.runtime.internals import host_of, unacknowledged_frames
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class ListSink:

@@ -4,8 +4,6 @@
 is held to its promises without a change here. VCube-PS runs twice, since large cubes have a host of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

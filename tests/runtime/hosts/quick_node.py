@@ -1,7 +1,5 @@
 """`causalcast`, to whom a silence of one and a half seconds is a crash: five seconds are long to wait for in a test."""
 
-from __future__ import annotations
-
 from causalcast.cli import main
 from harness.limits import set_limits
 

@@ -1,7 +1,5 @@
 """`bulk_from`: `load` gets each stored row once, from the mapping or from `take_bulk`."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

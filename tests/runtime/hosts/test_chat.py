@@ -1,7 +1,5 @@
 """A chat with rooms as real processes, with a late start, kills and a stuck reader. The audit judges its traces."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """Whatever bytes or values a peer sends, the answer is one of two errors, and the process goes on."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

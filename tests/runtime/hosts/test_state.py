@@ -1,18 +1,30 @@
 """`apply` and `state`: atomic in the journal, exact at joiners."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 import causalcast
-from causalcast import ApplyError, EvictedError, JoinError, JournalError, Lost, NoRoomError, Stable, State
+from causalcast import (
+    ApplyError,
+    Event,
+    EvictedError,
+    Group,
+    JoinError,
+    JournalError,
+    Lost,
+    Message,
+    NoRoomError,
+    Stable,
+    State,
+)
 from causalcast.runtime.hosts.state import StateTable, TableCopy
 from causalcast.runtime.hosts.tcb import transfer
 from causalcast.runtime.journal.journal import Journal
@@ -22,13 +34,6 @@ from tests.runtime.cluster import run
 from tests.runtime.counters import counters
 from tests.runtime.crowd import audited, configuration
 from tests.runtime.internals import has_uncommitted_inputs, host_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from causalcast import Event, Group, Message
-
 
 WRITES = st.lists(st.tuples(st.sampled_from("abcdefgh"), st.none() | st.binary(max_size=2), st.booleans()))
 

@@ -3,8 +3,6 @@
 It has two members: one keeps a state by `apply`, the other writes each message into SQLite by `redeliver`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import multiprocessing
@@ -13,24 +11,20 @@ import random
 import sqlite3
 import zlib
 from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 import causalcast
-from causalcast import Delivered, Stable
+from causalcast import Delivered, Event, Group, Message, Stable
 from causalcast.audit import assert_causal
 from causalcast.runtime.journal import journal
 from harness.ports import free_address
 from tests.clock import until
 from tests.effort import examples
 from tests.runtime.cluster import run
-
-if TYPE_CHECKING:
-    from multiprocessing.connection import Connection
-    from pathlib import Path
-
-    from causalcast import Event, Group, Message
 
 KILLS = examples(gate=8, full=50)
 

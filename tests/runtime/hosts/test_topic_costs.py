@@ -1,7 +1,5 @@
 """What bursts and many topics cost on `locamu` and `vcube-ps`, in counts that do not depend on the machine."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

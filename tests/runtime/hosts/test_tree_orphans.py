@@ -1,7 +1,5 @@
 """A node of `locamu` whose ancestors have left never loses a message in silence, and a whole tree leaves quietly."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

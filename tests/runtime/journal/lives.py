@@ -3,8 +3,6 @@
 Its application broadcasts texts that are never the same twice, takes what comes, and writes both down at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """The journal's disk: slow, failing, without `fdatasync` or hard links; and the rows of the application's state."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import fcntl

@@ -1,21 +1,20 @@
 """The journal: what it keeps, what it refuses, and what happens when it cannot be written."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random
 import sqlite3
 import subprocess
 import sys
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 from unittest import mock
 
 import pytest
 
 import causalcast
-from causalcast import Delivered, JournalError, UnsupportedByStackError
+from causalcast import Delivered, Group, JournalError, UnsupportedByStackError
 from causalcast.runtime.journal.inputs import BroadcastInput, Taken
 from causalcast.runtime.journal.journal import Journal, JournalOwner
 from causalcast.runtime.limits import TAIL_BYTES
@@ -23,12 +22,6 @@ from causalcast.testing import Cluster
 from causalcast.trace.reader import read_jsonl
 from tests.runtime.cluster import DIALS_US, Application, run
 from tests.runtime.internals import host_of
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-    from pathlib import Path
-
-    from causalcast import Group
 
 OWNER = JournalOwner("default", "ann", ("ann", "bob"), "tcb", 1 << 24)
 

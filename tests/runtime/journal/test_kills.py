@@ -1,7 +1,5 @@
 """Members that are killed at any moment and started again: nothing is lost, repeated or numbered twice."""
 
-from __future__ import annotations
-
 import random
 import signal
 import subprocess
@@ -10,20 +8,17 @@ import time
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
 
+from causalcast.trace import TraceEvent
 from causalcast.trace.reader import read_jsonl
 from harness.ports import free_ports
 from harness.processes import SyncChild
 from tests.effort import examples
 from tests.runtime.journal.lives import Lifecycle
 from tests.waiting import PATIENCE_S
-
-if TYPE_CHECKING:
-    from causalcast.trace import TraceEvent
 
 ROOT = Path(__file__).resolve().parents[3]
 NAMES = ("ann", "bob", "cat")

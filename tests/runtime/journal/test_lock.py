@@ -1,7 +1,5 @@
 """One process at a time has a journal, and acknowledges only what its next start will find."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Journals that killed members of `tcb` left in release 0.1.0 change to `tcb-dynamic`."""
 
-from __future__ import annotations
-
 import asyncio
 import tarfile
 from contextlib import AsyncExitStack

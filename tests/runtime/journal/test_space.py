@@ -1,11 +1,9 @@
 """A journal gives back the space of what was deleted."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +12,6 @@ from causalcast.runtime.hosts.state import PackedChanges
 from causalcast.runtime.limits import HEARTBEAT_S
 from tests import clock
 from tests.runtime.internals import unsaved_changes
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize("when", ["closed", "open", "at rest"])

@@ -11,9 +11,12 @@ import struct
 import sys
 import zlib
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
 from itertools import count, pairwise
+from pathlib import Path
 from time import sleep
+from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest import mock
 
@@ -27,19 +30,13 @@ from causalcast.runtime.journal import tail as tail_module
 from causalcast.runtime.journal import volume as volume_module
 from causalcast.runtime.journal import writer as journal_writer
 from causalcast.runtime.journal.disk import steps_of
-from causalcast.runtime.journal.inputs import BroadcastInput, Taken
+from causalcast.runtime.journal.inputs import AnyInput, BroadcastInput, Taken
 from causalcast.runtime.journal.journal import Durability, Journal, JournalOwner
 from causalcast.runtime.limits import TAIL_BYTES
 from tests.runtime.internals import file_of, mover, sqlite_of, volume_word, writer_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-    from types import FrameType
-
     from _typeshed import TraceFunction
-
-    from causalcast.runtime.journal.inputs import AnyInput
 
 OWNER = JournalOwner("default", "ann", ("ann", "bob"), "tcb", 1 << 24)
 SMALL = 512

@@ -1,7 +1,5 @@
 """Journals replayed by altered protocol code: every message arrives once, or the journal is refused."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

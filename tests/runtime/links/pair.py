@@ -1,7 +1,5 @@
 """Two link state machines and a wire between them that can be cut at any byte."""
 
-from __future__ import annotations
-
 from causalcast.runtime.links.link import DurableLink
 from causalcast.runtime.transport.frames import data_frame, read_hello
 from causalcast.runtime.transport.identity import Identity

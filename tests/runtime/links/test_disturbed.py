@@ -1,12 +1,11 @@
 """Links on real sockets that are cut, reset, stopped, and spoken to by strangers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -18,14 +17,9 @@ from causalcast.runtime.links.link import DurableLink, roster_digest
 from causalcast.runtime.transport.frames import DATA, HEADER, close_frame, data_frame, hello_frame, read_hello
 from causalcast.runtime.transport.identity import Identity
 from harness.processes import SyncChild
+from harness.proxy import Proxy
 from tests.runtime.cluster import DIALS_US, Application, applications, members, proxies, run
 from tests.runtime.internals import abort_connections, connections_of, host_of, transport_of, unidentified_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from harness.proxy import Proxy
 
 
 @pytest.fixture(autouse=True)

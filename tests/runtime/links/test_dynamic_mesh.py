@@ -1,16 +1,15 @@
 """Links between members that come and go: who dials, what survives, and what one who is gone is told."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import pairwise
-from typing import TYPE_CHECKING
 
 import pytest
 
 from causalcast.runtime.limits import COALESCE_S
-from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh, MemberLink
+from causalcast.runtime.links.link import DurableLink
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EVICTED, LEAVING, LinkError, data_frame
 from causalcast.runtime.transport.identity import Identity
@@ -18,12 +17,6 @@ from tests import clock
 from tests.clock import TURN_S, until
 from tests.runtime.cluster import run
 from tests.runtime.internals import connections_of, transport_of, unsent_frames
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
-
-    from causalcast.runtime.links.dynamic_mesh import MemberLink
-    from causalcast.runtime.links.link import DurableLink
 
 
 class Node:

@@ -1,7 +1,5 @@
 """The link state machine: reliable and in order over any number of connections, without a socket."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

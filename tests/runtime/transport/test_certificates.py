@@ -1,7 +1,5 @@
 """Certificates as operators have them: expired, renewed, for servers only, from an intermediate authority."""
 
-from __future__ import annotations
-
 import logging
 import re
 from contextlib import asynccontextmanager

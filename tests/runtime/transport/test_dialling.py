@@ -1,7 +1,5 @@
 """Names with dead addresses and slow name servers. Look-ups are mocked; all addresses are on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Members with a shared secret refuse all others, and change it while they run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,12 +1,10 @@
 """Members that know each other by certificates, and strangers that are turned away."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
 import ssl
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,9 +13,6 @@ from causalcast import Tls, TlsError
 from tests.runtime.certificates import Files
 from tests.runtime.cluster import DIALS_US, applications, run
 from tests.runtime.internals import abort_connections, host_of, unidentified_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 async def until(condition: object, seconds: float = 10) -> None:

@@ -1,14 +1,12 @@
 """VCube-PS of four members under every schedule of small cases: SUB, UNS, PUB, a crash, a wrong suspicion."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from causalcast.cli.research.script import scripts_of
-from causalcast.protocols import stack
+from causalcast.protocols import Stack, stack
 from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.simulation.explorer import Case, explore
@@ -16,9 +14,6 @@ from causalcast.simulation.schedule import Schedule, replay
 from causalcast.simulation.shrink import shrink
 from causalcast.simulation.world.properties import own_tables
 from tests.simulation.explored import explored
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Stack
 
 PS = stack("vcube-ps")
 CHECKED = frozenset({"P1", "P2", "P3", "P7", "P8"})

@@ -1,15 +1,14 @@
 """The explorer against a plain walk of every interleaving, and the real stacks under every schedule of small cases."""
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from causalcast.model import Message, Roster, Tag, UnsupportedByStackError
-from causalcast.protocols import STACKS, stack
+from causalcast.protocols import STACKS, BroadcastMessage, Process, stack
 from causalcast.protocols.ordering import Unordered
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.explorer.local import Promptness
@@ -38,11 +37,6 @@ from tests.protocols.mutants.plausible import PLAUSIBLE
 from tests.simulation import small_stacks
 from tests.simulation.explored import explored, logs_of
 from tests.simulation.small_stacks import small
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.protocols import BroadcastMessage, Process
 
 NAMES = ("p0", "p1", "p2")
 

@@ -1,7 +1,5 @@
 """Random models against their formulas, with fixed seeds; arithmetic that is the same on every machine."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

@@ -1,9 +1,7 @@
 """Networks: order, queues, bandwidth, single links, matrices, loss and repetition, each against its arithmetic."""
 
-from __future__ import annotations
-
 from itertools import pairwise
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -24,9 +22,6 @@ from causalcast.simulation import (
     simulate,
 )
 from tests.simulation.memory import Memory
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MS = NS_PER_MS
 ONCE = Broadcasts(1, Constant(0), payload_bytes=32, senders=1)

@@ -1,7 +1,5 @@
 """The digest of one simulated run, for tests that compare it with that of another process."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

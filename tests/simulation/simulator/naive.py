@@ -4,29 +4,22 @@ It shares with the first the data (networks, faults, workloads), the random mode
 when is written again from their descriptions.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from causalcast.model import Delivered, Event, MembershipChanged, Message, Roster, Tag
 from causalcast.model import Stable as StableEvent
-from causalcast.protocols import stack
+from causalcast.protocols import Process, WireMessage, stack
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
-from causalcast.simulation import Crash, Cut, Flap, Partition, Pause, process_names
+from causalcast.simulation import Crash, Cut, Delay, Fault, Flap, Partition, Pause, Workload, process_names
 from causalcast.simulation.model.network import Network
 from causalcast.trace import TraceEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.protocols import Process, WireMessage
-    from causalcast.simulation import Delay, Fault, Workload
 
 
 class NaiveHost:

@@ -1,12 +1,9 @@
 """Faults: what each keeps from happening, and that everything goes on after it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import msgspec
 import pytest
 
+from causalcast.model import CausalcastError
 from causalcast.protocols import STACKS, stack
 from causalcast.simulation import (
     NS_PER_MS,
@@ -34,8 +31,6 @@ from tests.simulation.memory import Memory
 
 DURABLE = [name for name, entry in STACKS.items() if not entry.session_links and not entry.fifo_links]
 
-if TYPE_CHECKING:
-    from causalcast.model import CausalcastError
 
 MS = NS_PER_MS
 STEADY = Network(Constant(5 * MS))

@@ -1,12 +1,11 @@
 """Members that come late, leave, crash, recover and are taken for crashed; links that end."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter
+from collections.abc import Sequence
 from statistics import fmean
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 
@@ -34,9 +33,6 @@ from causalcast.simulation import (
 from causalcast.simulation.model.faults import plan_faults
 from tests.simulation.memory import Memory
 from tests.simulation.moving_stacks import COUNTING, DURABLE_GOSSIP, GOSSIP, Counting, Gossip
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MS = NS_PER_MS
 

@@ -1,7 +1,5 @@
 """The simulator and a second, naive one: identical traces on random small cases."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,11 +1,9 @@
 """A process that crashes and takes up from its snapshot behaves as if it had not crashed."""
 
-from __future__ import annotations
-
 import random
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import permutations
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given, settings
@@ -28,6 +26,7 @@ from causalcast.simulation import (
 from causalcast.simulation.check import check
 from causalcast.simulation.explorer import Case, explore
 from causalcast.simulation.world.properties import violations
+from causalcast.simulation.world.steps import LogEntry, Step
 from causalcast.simulation.world.world import (
     Broadcast,
     ImpossibleStepError,
@@ -38,11 +37,6 @@ from causalcast.simulation.world.world import (
     Suspect,
     Take,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.simulation.world.steps import LogEntry, Step
 
 MS = NS_PER_MS
 RECOVERING = [name for name, entry in STACKS.items() if entry.recovers and not entry.suspects]

@@ -1,12 +1,11 @@
 """Runs end; lossy links, regions, conditions, churn traces and given overlays, each against its arithmetic."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from itertools import pairwise
+from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -35,9 +34,6 @@ from causalcast.simulation import (
 from causalcast.simulation.simulator.failure import failure_text
 from tests.simulation.memory import Rows
 from tests.simulation.own_stacks import RUMOURS, SEQUENCER, OnArrival
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 S = 1000 * MS
 OVERLAYS = [name for name, each in STACKS.items() if each.session_links]

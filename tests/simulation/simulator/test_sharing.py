@@ -1,7 +1,5 @@
 """Processes of `tcb` that share the pasts of messages do exactly what they do alone."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the simulator spares itself between sites and with large payloads changes no event of a run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

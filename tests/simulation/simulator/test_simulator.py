@@ -1,7 +1,5 @@
 """The simulator: the same seed gives the same bytes, and its traces keep what the stack promises."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from itertools import pairwise

@@ -1,17 +1,11 @@
 """`tcb-plumtree` among a hundred: exact tags and stability where dissemination goes along a tree."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING
 
-from causalcast.model import Delivered, Message, Roster, Stable
+from causalcast.model import Delivered, Event, Message, ProcessId, Roster, Stable, Tag
 from causalcast.protocols import stack
 from causalcast.protocols.overlay.history.retention import BY_NUMBER
 from causalcast.simulation import NS_PER_MS, Network, SimulatedHost, Simulator, Uniform, process_names
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId, Tag
 
 MS = NS_PER_MS
 NODES, SENDERS = 100, 20

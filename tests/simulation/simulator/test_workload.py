@@ -1,11 +1,9 @@
 """Workloads: who broadcasts what, and when."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import pytest
@@ -30,10 +28,8 @@ from causalcast.simulation import (
 )
 from causalcast.simulation.simulator.publisher import subscriptions
 from causalcast.simulation.simulator.topology import RandomGraph
+from causalcast.simulation.world.world import Step
 from tests.simulation.memory import Memory
-
-if TYPE_CHECKING:
-    from causalcast.simulation.world.world import Step
 
 MS = NS_PER_MS
 

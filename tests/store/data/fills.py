@@ -1,7 +1,5 @@
 """Commands that fill a value of each type."""
 
-from __future__ import annotations
-
 FILLS = {
     "hash": "hset K a 1 b 2 c 3 d 4 e 5",
     "set": "sadd K a b c d e",

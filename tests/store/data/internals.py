@@ -1,7 +1,5 @@
 """What the tests of the store's data need to know, and no public call shows."""
 
-from __future__ import annotations
-
 
 def check_blocks(order):
     """Have `sortedcontainers` check the invariants of a sorted list."""

@@ -1,7 +1,5 @@
 """`ChunkedMap` against a dict."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

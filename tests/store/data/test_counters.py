@@ -1,7 +1,5 @@
 """A counter is one row while it can be, and counts as a `Key` would."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

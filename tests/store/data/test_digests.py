@@ -1,7 +1,5 @@
 """The comparison of simulated sites: it finds what was planted, and nothing else."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

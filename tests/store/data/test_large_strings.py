@@ -1,7 +1,5 @@
 """Large strings: their pages give what plain bytes would, and a small command neither copies nor stores them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import tracemalloc

@@ -1,7 +1,5 @@
 """A restart reads the fields of a value in bulk, and gets what was there."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A short form of a write means exactly what its long form means, also where one key has several types at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.effort import examples

@@ -1,7 +1,5 @@
 """A snapshot that is made in steps, while all sites write, holds the keys of one moment."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

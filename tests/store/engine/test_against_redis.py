@@ -1,7 +1,5 @@
 """Random commands to an engine and to `redis-server`: the same replies, errors included."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """What the store says of its commands is true."""
 
-from __future__ import annotations
-
 import causalcast.store.engine.engine  # noqa: F401 - fills the table
 from causalcast.store.engine.access.absent_commands import exists_elsewhere
 from causalcast.store.engine.command_docs import documented

@@ -1,7 +1,5 @@
 """A scan returns all that was there throughout, whatever rewrites the key and whatever becomes of its copy."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """One engine: limits, scripts, rights, memory, cursors and formats."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import random

@@ -1,7 +1,5 @@
 """Random commands of consumer groups get the replies of any Redis from 7.0 on, and in full those of 7.4."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Intersections of sets that are longer than one look at their members."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.store.world import World

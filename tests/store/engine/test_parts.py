@@ -1,7 +1,5 @@
 """A part of the store does not reach for other parts through the engine, and resets its own counters."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The store writes only within a step of its `SiteWriter`."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import time

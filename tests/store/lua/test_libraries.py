@@ -1,7 +1,5 @@
 """The libraries of scripts give what those of a real Redis give."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

@@ -3,8 +3,6 @@
 `tests/store/test_builds.py` holds each shortcut to its function in Lua.
 """
 
-from __future__ import annotations
-
 import sys
 
 import lupa.lua51

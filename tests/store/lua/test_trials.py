@@ -1,7 +1,5 @@
 """Long scripts at real sites: one that ends counts once, and one that does not holds nobody up."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

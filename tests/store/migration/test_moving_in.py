@@ -1,7 +1,5 @@
 """Copies from a running Redis and a Redis Cluster, once and by following. `make conformance` has other versions."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,7 +1,5 @@
 """`import` and `export` reach servers whose certificates were made as the manual shows."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

@@ -3,8 +3,6 @@
 The servers ran with `--list-compress-depth 1 --list-max-ziplist-size 4` and an LRU or LFU policy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The RDB reader on files that Redis and Valkey wrote, whole and damaged, and the writer beside it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Encodings of versions of Redis of which no server is at hand, put together by their descriptions."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.store.rdb.model import RdbError, crc64

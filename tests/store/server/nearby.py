@@ -1,7 +1,5 @@
 """Whole sites in the test's process, on the jumping clock, with 100 ms between them and back."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

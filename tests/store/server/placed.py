@@ -1,7 +1,5 @@
 """Whole sites with keys that only some hold."""
 
-from __future__ import annotations
-
 from causalcast.store.data.operations import Place
 from tests import clock
 from tests.store.server.nearby import run

@@ -1,7 +1,5 @@
 """An idle site leaves most ticks out, but not those for which something waits."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.store.server.peers.membership import SiteMembership

@@ -1,7 +1,5 @@
 """Sites that are killed, evicted, secured, scraped and filled from a Redis."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Members of causalcast, and of its peers in Python. The name of the system precedes the other arguments."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -9,15 +7,13 @@ import logging
 import struct
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 import causalcast
 from benchmarks.peers import ONE_READER, reader_of
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-Send: TypeAlias = "Callable[[bytes], Awaitable[object]]"
+type Send = Callable[[bytes], Awaitable[object]]
 
 PAYLOAD: Final = struct.Struct("!QQ84x")
 TOPIC: Final = "t"

@@ -1,7 +1,5 @@
 """This module finds or builds the programs of each system, and makes the network namespaces in which they run."""
 
-from __future__ import annotations
-
 import ctypes
 import importlib.util
 import shutil

@@ -4,13 +4,9 @@ A case is a line of requests, separated by `;`. These names in braces stand for 
 keys, `half` and `tenth` are parts of it, `i` counts the repetitions, and `at` jumps about within a large key.
 """
 
-from __future__ import annotations
-
 import hashlib
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 ELEMENTS_PER_REQUEST: Final = 500
 BITMAP_BYTES_PER_ELEMENT: Final = 80

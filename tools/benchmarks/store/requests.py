@@ -1,7 +1,5 @@
 """CPU for a request at one Redis and at each of three sites, in alternating rounds."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
@@ -9,15 +7,13 @@ import re
 import socket
 import statistics
 import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from benchmarks.report import Case
 from benchmarks.store.servers import Server, cpu, fill, rest, wire
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
 
 KEYS: Final = 10_000
 CLIENTS: Final = 20

@@ -1,7 +1,5 @@
 """The servers that the store's benchmark compares, and what it reads off them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -9,16 +7,14 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from harness.ports import free_port
 from harness.processes import RunError, SyncChild
 from harness.store_sites import PATIENCE_S, SiteProcess, connect, until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
 
 REQUESTS_PER_WRITE: Final = 200
 _NAMES: Final = ("paris", "tokyo", "lima")

@@ -1,11 +1,10 @@
 """Memory, restart and pauses with much data."""
 
-from __future__ import annotations
-
 import time
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from benchmarks.report import Case
 from benchmarks.store.servers import (
@@ -23,9 +22,6 @@ from benchmarks.store.servers import (
 )
 from causalcast.store.server.server import TRIM_S
 from harness.store_sites import SiteProcess, connect, until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
 
 SHAPE_COUNT: Final = 100_000
 LONG_COUNT: Final = 1_000_000

@@ -1,17 +1,13 @@
 """The program of a member that has a journal. It is no bus, publishes nothing, and reads what the buses publish."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import causalcast
 from causalcast import protocols
 from chaos.buses.programs import Process
+from chaos.buses.readers import Reader
 from chaos.buses.record import READ_TOPICS
-
-if TYPE_CHECKING:
-    from chaos.buses.readers import Reader
 
 SLOW_MESSAGE_S: Final = 0.05
 """How long a slow archive takes for each message, so that it can end in the middle of a batch."""

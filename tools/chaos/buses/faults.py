@@ -1,25 +1,17 @@
 """This module carries out the faults of a plan of buses. Each is a coroutine that lasts as long as its fault."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Iterator
 
 from msgspec.structs import replace
 
-from chaos.buses.members import READY_S
+from chaos.buses.members import READY_S, Member, World
 from chaos.buses.pauses import stop_clocks
+from chaos.buses.programs import Process
 from chaos.buses.proxies import STALL_S
 from chaos.groups.cuts import Cuts
-from chaos.groups.plan import CUTS
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from chaos.buses.members import Member, World
-    from chaos.buses.programs import Process
-    from chaos.groups.plan import Fault
+from chaos.groups.plan import CUTS, Fault
 
 
 class Faults:

@@ -17,16 +17,11 @@ A message that depends on no eviction can be dropped, with a gap, if:
 So on a healthy network, neither starts nor deploys nor wrong clocks excuse anything.
 """
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from chaos.buses.reach import MEETING_S, SETTLING_S, TRAVEL_S
-
-if TYPE_CHECKING:
-    from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Publication, Record
+from chaos.buses.reach import MEETING_S, SETTLING_S, TRAVEL_S, Reach
+from chaos.buses.record import Life, Publication, Record
 
 LATE_S: Final = 10.0
 FOLD_S: Final = 300.0

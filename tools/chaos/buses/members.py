@@ -8,6 +8,8 @@ import contextvars
 import itertools
 import random
 from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast.virtual.disk import Disk
@@ -17,18 +19,13 @@ from chaos.buses.plan import NEW_NAMES
 from chaos.buses.programs import Process
 from chaos.buses.proxies import Proxies
 from chaos.buses.reach import Reach
-from chaos.buses.readers import Readers
-from chaos.buses.record import Life
+from chaos.buses.readers import Reader, Readers
+from chaos.buses.record import Life, Record
 from chaos.buses.services import Requests
 from chaos.buses.verdicts import Verdicts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
     from causalcast.virtual.loop import VirtualLoop
-    from chaos.buses.readers import Reader
-    from chaos.buses.record import Record
 
 PORT: Final = 7400
 SERVICE: Final = "service"

@@ -3,22 +3,16 @@
 All processes of a `Cluster` share one clock. Under `own_clocks`, each reads that clock less its pauses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import heapq
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import Any, Final
 from unittest.mock import patch
 from weakref import WeakKeyDictionary
 
 from causalcast.virtual.loop import VirtualLoop
-from causalcast.virtual.process import CURRENT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.virtual.process import VirtualProcess
+from causalcast.virtual.process import CURRENT, VirtualProcess
 
 true_time: Final = VirtualLoop.time
 """Returns the time of a loop, whichever process asks."""

@@ -1,9 +1,8 @@
 """`draw` makes the plan of a run of buses from a seed. It uses few of the fields of `chaos.groups.plan.Plan`."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -11,9 +10,6 @@ from chaos.buses.proxies import STALL_S
 from chaos.groups import plan as groups
 from chaos.groups.plan import BRIEF_S, CUTS, FRESH_SEEDS, OVERLAYS, SYSTEMS, Fault, Plan
 from harness.processes import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 KEPT_PLANS: Final = ROOT / "tests/groups/bus_plans"
 """The folder of the plans that once showed a fault."""

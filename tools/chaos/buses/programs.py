@@ -11,21 +11,19 @@ import itertools
 import math
 import random
 import re
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 import causalcast
 from causalcast.virtual.process import VirtualMachine, VirtualProcess
-from chaos.buses.record import READ_TOPICS, TOPICS
+from chaos.buses.readers import Reader
+from chaos.buses.record import READ_TOPICS, TOPICS, Life
 from chaos.buses.services import ServiceProgram
 from chaos.buses.verdicts import Call
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
     from causalcast.virtual.network import Wire
     from chaos.buses.members import Member, World
-    from chaos.buses.readers import Reader
-    from chaos.buses.record import Life
 
 QUEUE: Final = 200
 """The bound of a subscription in these runs."""

@@ -4,20 +4,14 @@ It acknowledges bytes that it never passes on, and then closes both of its conne
 are empty at both ends, and each end sees what it would see if the other process had exited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Collection
+from typing import Any, Final
 
-from causalcast.virtual.network import Wire
+from causalcast.virtual.network import VirtualNetwork, Wire
 from causalcast.virtual.process import CURRENT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from causalcast.virtual.network import VirtualNetwork
 
 STALL_S: Final = 2.0
 """For so long before its end, a proxy takes bytes and passes none on."""

@@ -22,17 +22,16 @@ from __future__ import annotations
 import itertools
 import math
 from collections import defaultdict
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from chaos.buses.plan import SMALL_BYTES
+from chaos.buses.proxies import Proxies
+from chaos.buses.record import Life, Record
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
     from causalcast.virtual.network import VirtualNetwork
-    from chaos.buses.proxies import Proxies
-    from chaos.buses.record import Life, Record
 
 MEETING_S: Final = 60.0
 """So long after the last fault, all running members must be one group."""

@@ -4,22 +4,16 @@ A gap announces the loss of what was published before it, and of nothing later. 
 that comes after its effects. A wrong clock by itself excuses nothing, and neither does the reason that a gap gives.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import reduce
 from operator import or_
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.buses.fence_limits import FenceLimits
-from chaos.buses.reach import MEETING_S, SETTLING_S
-from chaos.buses.record import READ_TOPICS
+from chaos.buses.reach import MEETING_S, SETTLING_S, Reach
+from chaos.buses.record import READ_TOPICS, Life, Publication, Record
 from chaos.buses.successors import Successors
 from chaos.groups.plan import OVERLAYS
-
-if TYPE_CHECKING:
-    from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Publication, Record
 
 OLDER_MESSAGE: Final = "a subscriber has started while older messages were held up"
 FENCED_MESSAGE: Final = "a message was held up beside an eviction or a pause"

@@ -1,19 +1,14 @@
 """What the programs of a run have done and seen. A set of publications is a bit mask of their numbers."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast import protocols
 from chaos.groups.history import History
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from chaos.groups.plan import Plan
+from chaos.groups.plan import Plan
 
 READ_TOPICS: Final = ("lobby", "ada@example.com")
 """Each process reads these for as long as it runs."""

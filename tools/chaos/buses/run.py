@@ -9,6 +9,7 @@ import random
 import tempfile
 import time
 import traceback
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
@@ -19,18 +20,15 @@ from chaos.buses.faults import Faults
 from chaos.buses.members import World
 from chaos.buses.pauses import NetworkLoop, own_clocks, true_time
 from chaos.buses.plan import SMALL_BOUNDS
-from chaos.buses.programs import QUEUE
+from chaos.buses.programs import QUEUE, Process
 from chaos.buses.reach import MEETING_S, TRAVEL_S
 from chaos.buses.record import READ_TOPICS, Record
+from chaos.groups.plan import Plan
 from chaos.groups.run import TIME_OF_DAY, Result, note_uncaught
 from harness.limits import set_limits_by_path
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from causalcast.virtual.loop import VirtualLoop
-    from chaos.buses.programs import Process
-    from chaos.groups.plan import Plan
 
 FIXED_LIMITS: Final[dict[str, float]] = {
     "runtime.limits.SUBSCRIPTION_MESSAGES": QUEUE,

@@ -21,13 +21,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import causalcast
-from chaos.buses.record import READ_TOPICS
+from chaos.buses.readers import Reader
+from chaos.buses.record import READ_TOPICS, Life, Record
 
 if TYPE_CHECKING:
     from chaos.buses.members import World
     from chaos.buses.programs import Process
-    from chaos.buses.readers import Reader
-    from chaos.buses.record import Life, Record
 
 SERVICE: Final = "work@100%"
 TIMEOUT_S: Final = 8.0

@@ -5,16 +5,11 @@ A subscriber gets a gap when it meets the successor of a member, if members on a
 there are cases in which the gap is allowed, and clearer ones in which it is due.
 """
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from chaos.buses.reach import RECONNECTING_S, SETTLING_S, TRAVEL_S
-
-if TYPE_CHECKING:
-    from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Record
+from chaos.buses.reach import RECONNECTING_S, SETTLING_S, TRAVEL_S, Reach
+from chaos.buses.record import Life, Record
 
 TOGETHER_S: Final = 15.0
 

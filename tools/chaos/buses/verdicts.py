@@ -4,18 +4,12 @@ A bus decides by acknowledgements and evictions, which a program does not see. S
 faults leave no doubt. `Readers.judge_losses` also demands that no quiet close has hidden a loss.
 """
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S, TRAVEL_S
-from chaos.buses.record import READ_TOPICS
+from chaos.buses.reach import GRACE_S, RECONNECTING_S, SETTLING_S, TRAVEL_S, Reach
+from chaos.buses.record import READ_TOPICS, Life, Record
 from chaos.groups.plan import OVERLAYS
-
-if TYPE_CHECKING:
-    from chaos.buses.reach import Reach
-    from chaos.buses.record import Life, Record
 
 PROMPT_S: Final = 4.0
 """A call that waits for nobody takes less. One that waits in vain takes at least 5 s."""

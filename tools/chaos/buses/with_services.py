@@ -1,18 +1,13 @@
 """Run buses with callers and responders under random faults. The seeds and options are those of `chaos.buses`."""
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from chaos.buses import plan
 from chaos.buses.run import find_limits, simulate
 from chaos.groups.command import Command
-
-if TYPE_CHECKING:
-    from chaos.groups.plan import Plan
+from chaos.groups.plan import Plan
 
 
 def draw(seed: int, kinds: tuple[str, ...] = ()) -> Plan:

@@ -13,24 +13,20 @@ A break counts only if it shows under each of five timings of the network, since
 A plan that is worse only by an intended change (see intended.py) is reported as CHANGED, and is no break.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os
 import secrets
 import sys
 import time
-from typing import TYPE_CHECKING, get_args
+from collections.abc import Iterator
+from typing import get_args
 
 from chaos.compare.comparing import Comparison, compare, player
 from chaos.compare.outcome import Kind
 from chaos.compare.runs import kept_runs, trials_of
 from chaos.groups.plan import FRESH_SEEDS
 from harness.releases import LAST_RELEASE, environment_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def _parser() -> argparse.ArgumentParser:

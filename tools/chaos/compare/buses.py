@@ -1,18 +1,13 @@
 """Play a plan of `chaos.buses` with default limits, and say what its programs have seen."""
 
-from __future__ import annotations
-
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from chaos.buses.members import World
 from chaos.buses.run import run_world
 from chaos.compare.outcome import SLACK_S, Outcome, count_objects
-
-if TYPE_CHECKING:
-    from chaos.buses.members import World
-    from chaos.groups.plan import Plan
+from chaos.groups.plan import Plan
 
 
 def play(plan: Plan, timing: int) -> Outcome:

@@ -1,13 +1,12 @@
 """This module starts players, and holds the outcome of a trial on one release against that on another."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import subprocess
 import sys
 import tempfile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
 
 from msgspec import json
 from msgspec.structs import replace
@@ -15,9 +14,6 @@ from msgspec.structs import replace
 from chaos.compare.intended import changes_behind
 from chaos.compare.outcome import NO_RESULT, SLACK_S, Outcome, Trial
 from harness.processes import ROOT, RunError, SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
 
 TIMINGS: Final = 5
 """With fewer, a race that both releases lose half of the time is too often taken for a break."""

@@ -4,24 +4,19 @@ Two releases never keep the same timing, and the usual workload draws each step 
 members send in turn at fixed times instead, so that the number of a turn names the same message on both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from chaos.compare.outcome import SLACK_S, Outcome
-from chaos.groups.members import World
+from chaos.groups.members import Member, World
 from chaos.groups.plan import FIXED_LIMITS, Plan
 from chaos.groups.run import FORGETTING_S, comes_together, run_world, under_faults
 from chaos.groups.workload import Workload
 from harness.limits import set_limits_by_path
-
-if TYPE_CHECKING:
-    from chaos.groups.members import Member
 
 TURNS: Final = 60
 """About so many messages are sent while the faults last."""

@@ -4,17 +4,12 @@ A change accounts only for its own kinds of break, and only in a run that has it
 that the oracle finds, or for a warning that has gone. Empty `CHANGES` when `LAST_RELEASE` changes.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 from chaos.buses.readers import OLDER_MESSAGE, REPLACED_PARTITION
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from chaos.compare.outcome import Outcome
+from chaos.compare.outcome import Outcome
 
 
 class Change(NamedTuple):

@@ -1,17 +1,13 @@
 """What a player is asked, and what it answers."""
 
-from __future__ import annotations
-
 import gc
 import types
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from collections.abc import Iterable
+from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
 from chaos.groups.plan import Plan
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 SLACK_S: Final = 2.0
 """A release may be so much slower or quicker than the other, since the pauses between dials are random."""

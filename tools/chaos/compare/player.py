@@ -4,8 +4,6 @@ This program reads a `Trial` from each line of its standard input, and prints it
 line is the version of causalcast. It runs on two releases, so it uses only what both have.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

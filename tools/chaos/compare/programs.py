@@ -3,8 +3,6 @@
 A program raises if it fails. One that stores something gets a folder, which the older release has used before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -14,24 +12,20 @@ import subprocess
 import tempfile
 import time
 import warnings
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import causalcast
 from causalcast import protocols
 from causalcast.runtime.api import opening
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.simulation import NS_PER_MS, Broadcasts, Exponential, Simulator, schedule
-from causalcast.simulation.world.steps import JoinStep
+from causalcast.simulation.world.steps import JoinStep, Step
 from causalcast.testing import Cluster
 from chaos.compare.outcome import Outcome
 from harness.limits import set_limits_by_path
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.simulation.world.steps import Step
 
 PATIENCE_S: Final = 300.0
 """In virtual time."""

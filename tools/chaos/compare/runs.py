@@ -1,17 +1,13 @@
 """A run is named KIND:WHAT. For groups and buses, WHAT is a seed, a range, a kept plan's name, or a plan's file."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
 
 from chaos.buses import plan as buses
 from chaos.compare import programs, web
 from chaos.compare.outcome import Kind, Trial
 from chaos.groups import plan as groups
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 _SOURCES: Final[dict[Kind, tuple[Path, Callable[[int], groups.Plan]]]] = {
     "buses": (buses.KEPT_PLANS, buses.draw),

@@ -3,8 +3,6 @@
 They run on real sockets and in real time, since the back ends have threads. Each has a process of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -14,8 +12,9 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from unittest.mock import patch
 
 import causalcast
@@ -23,9 +22,6 @@ from chaos.compare.outcome import Outcome, count_objects
 from chaos.groups.history import History
 from harness.ports import free_range
 from harness.processes import SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
 
 WORKERS: Final = 4
 MESSAGES: Final = 50

@@ -3,8 +3,6 @@
 The status is 1 if a day fails. The log of each failure is kept in build/fleets.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -13,15 +11,13 @@ import signal
 import sys
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.fleets.days import DAYS, SMALLEST_SIZE
 from chaos.fleets.growth import COSTS
 from chaos.fleets.run import KNOWN_FAULTS, LARGE_SIZES, Trial, play_each, trials_of
 from chaos.forking import fix_hash_seed
-
-if TYPE_CHECKING:
-    from chaos.groups.run import Result
+from chaos.groups.run import Result
 
 FOLDER: Final = Path("build/fleets")
 

@@ -1,25 +1,19 @@
 """The days of a fleet. Each begins without members, and is followed by the strict check of `Fleet.judge`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import Final, NamedTuple
 
+from causalcast import Group
 from causalcast.runtime.limits import GRACE_S
-from chaos.fleets.fleet import START_S
+from chaos.fleets.fleet import START_S, Fleet
 from chaos.fleets.meter import counting_lines, measuring
 from chaos.fleets.world import HUB, ROOM_SIZE, ROOT, SEEDS, SITE_SIZE
 from chaos.groups.members import links_between
 from chaos.groups.plan import OVERLAYS, SYSTEMS, parent
 from harness.past_writers import plant_past_writers
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Iterator
-
-    from causalcast import Group
-    from chaos.fleets.fleet import Fleet
 
 SIZE: Final = 24
 SMALLEST_SIZE: Final = 12

@@ -8,23 +8,17 @@
 The oracle checks order, duplicates and tags meanwhile. A day that must cost more says so in its own code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
 from causalcast.virtual.network import Wire
-from chaos.fleets.world import SITE_SIZE, FleetMember, names_of
+from chaos.fleets.world import SITE_SIZE, FleetMember, FleetWorld, names_of
 from chaos.groups import checks, tags
+from chaos.groups.members import Member
 from chaos.groups.run import comes_true
 from chaos.groups.workload import Workload
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from chaos.fleets.world import FleetWorld
-    from chaos.groups.members import Member
 
 START_S: Final = 10.0
 REST_S: Final = 60.0

@@ -1,12 +1,8 @@
 """How the costs of `meter` may grow with a fleet's size, age and topics. Each function yields the excesses in words."""
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
 
 SIZE_RATIO: Final = 3
 """A fleet is compared with one that has a third of its members."""

@@ -1,22 +1,17 @@
 """This module counts what an operation costs the whole fleet. The counts depend on the seed, and not on the machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import cProfile
 import functools
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from types import CodeType, FrameType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import causalcast
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from chaos.groups.members import World
+from chaos.groups.members import World
 
 LOOK_S: Final = 0.1
 """How often the links are counted."""

@@ -1,10 +1,9 @@
 """This module plays days, each in a process of its own, and adds the verdicts on their costs."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
 
 from chaos.fleets import growth
 from chaos.fleets.days import DAYS
@@ -14,9 +13,6 @@ from chaos.forking import run_forked
 from chaos.groups.plan import FIXED_LIMITS, OVERLAYS, Plan
 from chaos.groups.run import Result, run_world
 from harness.limits import set_limits_by_path
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 LARGE_SIZES: Final = {
     "tcb-dynamic": 100,

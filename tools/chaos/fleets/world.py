@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import random
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import Delivered
 from chaos.groups.evictions import EvictionReasons
 from chaos.groups.gaps import GapReasons
-from chaos.groups.members import PORT, Member, World
-from chaos.groups.plan import parent
+from chaos.groups.members import PORT, Member, Run, World
+from chaos.groups.oracle import Life, Oracle
+from chaos.groups.plan import Plan, parent
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from causalcast import Event, Group
     from causalcast.virtual.loop import VirtualLoop
-    from chaos.groups.members import Run
-    from chaos.groups.oracle import Life, Oracle
-    from chaos.groups.plan import Plan
 
 SEEDS: Final = 3
 """On TCB and the overlays, the first so many members are everybody's `join` list."""

@@ -1,13 +1,10 @@
 """The bound on what catching up may cost, for a member that returns over a slow line while nothing else fails."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from chaos.groups.members import Member, World
+from chaos.groups.members import Member, World
 
 COPIES: Final = 3
 """What the member lacks may cross its line so often."""

@@ -1,7 +1,5 @@
 """The command line of `chaos.groups` and `chaos.buses`: it runs plans, reports them, and shrinks those that fail."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os
@@ -10,19 +8,15 @@ import signal
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from chaos.forking import fix_hash_seed
 from chaos.groups.plan import FRESH_SEEDS, SYSTEMS, Plan, named
-from chaos.groups.run import run_each, shrink
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
-
-    from chaos.groups.run import Result
+from chaos.groups.run import Result, run_each, shrink
 
 FOLDER: Final = Path("build/simulate")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+from chaos.groups.plan import Fault
 
+if TYPE_CHECKING:
     from causalcast.virtual.network import VirtualNetwork
-    from chaos.groups.plan import Fault
 
 
 class Cuts:

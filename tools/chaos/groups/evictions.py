@@ -24,19 +24,17 @@ import asyncio
 import itertools
 import math
 from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from causalcast import member_name
+from causalcast import Group, member_name
 from causalcast.runtime.limits import GRACE_S, SILENCE_S
+from chaos.groups.oracle import Life
 from chaos.groups.plan import parent
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast import Group
     from chaos.groups.members import Member, World
-    from chaos.groups.oracle import Life
 
 LOOK_S: Final = 0.5
 """How often the reasons are looked for."""

@@ -23,6 +23,7 @@ Load is no fault here, and neither is a line that is fast enough to pace the sen
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterator
 from functools import reduce
 from operator import or_
 from typing import TYPE_CHECKING, Final
@@ -31,13 +32,10 @@ from causalcast.protocols.locamu import locamu
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION
 from causalcast.protocols.vcube.messages import BYTES_PER_PUBLICATION
 from causalcast.runtime import limits
-from chaos.groups.plan import ABSENCES, CUTS, DEPARTURES, FAST_LINE, LOADS, OVERLAYS, RESTARTS, TURNOVER
+from chaos.groups.plan import ABSENCES, CUTS, DEPARTURES, FAST_LINE, LOADS, OVERLAYS, RESTARTS, TURNOVER, Fault, Plan
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from chaos.groups.oracle import Life, Oracle, Sent
-    from chaos.groups.plan import Fault, Plan
 
 OVERLAY_KEEPS_S: Final = 150.0
 CUBE_KEEPS_S: Final = 290.0

@@ -3,13 +3,8 @@
 `chaos.compare` holds the history of a run against that of the last release.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 class History:

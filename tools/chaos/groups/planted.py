@@ -4,8 +4,6 @@ A fault is found if its run fails in a way in which it does not fail without the
 unfound. After a change to the product or to the plans, `--by` tries other runs on a fault.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import os

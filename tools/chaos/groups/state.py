@@ -6,17 +6,16 @@ A large payload also gets a row of its own, so that a copy of the state takes ti
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import Delivered, Lost, MembershipChanged, Stable
+from chaos.groups.oracle import Life
 from chaos.groups.plan import OVERLAYS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from causalcast import Event, Message, State
     from chaos.groups.members import Run, World
-    from chaos.groups.oracle import Life
 
 ROWS: Final = 12
 LARGE_BYTES: Final = 10_000

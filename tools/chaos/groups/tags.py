@@ -6,11 +6,10 @@ steps. So `Sent.causes` surely happened before a message, `Sent.unseen` surely d
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from causalcast import Tag
     from chaos.groups.oracle import Life, Oracle
 

@@ -4,8 +4,6 @@
 prints its report. The days that count costs are left out, since they trace the code themselves.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -7,10 +7,11 @@ import contextlib
 import random
 from typing import TYPE_CHECKING, Final
 
+from chaos.groups.members import Member, Run, World
+from chaos.groups.oracle import Life
+
 if TYPE_CHECKING:
     from causalcast import Group, Tag
-    from chaos.groups.members import Member, Run, World
-    from chaos.groups.oracle import Life
 
 WAITING_SHARE: Final = 0.3
 """While faults last, this share of the messages is waited for."""

@@ -10,10 +10,11 @@ import re
 import sys
 import tomllib
 from collections import Counter
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.mutants import selection
 from chaos.mutants.mutations import KINDS, Mutant
@@ -22,9 +23,6 @@ from chaos.mutants.survey import Survey
 from chaos.mutants.trials import Outcome, Trials
 from chaos.planting import PRODUCT
 from harness.processes import ROOT, RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 HARMLESS: Final = {
     name: entry["reason"]

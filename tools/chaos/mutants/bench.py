@@ -2,21 +2,15 @@
 
 import subprocess
 import tempfile
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from multiprocessing.connection import Pipe
+from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from chaos.mutants.plugins import Trial
+from chaos.mutants.mutations import Mutant
+from chaos.mutants.plugins import SurveyedTest, Trial
+from chaos.mutants.project import Project
 from harness.processes import RunError, running
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-    from multiprocessing.connection import Connection
-
-    from chaos.mutants.mutations import Mutant
-    from chaos.mutants.plugins import SurveyedTest
-    from chaos.mutants.project import Project
 
 
 class Bench:

@@ -7,13 +7,11 @@ statements of constructors. So are those that would only change the text of a lo
 
 import ast
 from collections import Counter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from chaos.mutants.probes import FALSE, OTHER, TRUE
 from chaos.mutants.project import digest_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 type Function = ast.FunctionDef | ast.AsyncFunctionDef
 type Span = tuple[int, int, int, int]

@@ -8,20 +8,18 @@ import sys
 import time
 import zlib
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from types import CodeType, FunctionType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 import pytest
 
 from chaos.mutants import probes
 from chaos.mutants.project import digest_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 WAITING_WEIGHT: Final = 0.2
 """What a second of waiting costs, in CPU seconds. Other workers use the cores meanwhile."""

@@ -3,14 +3,12 @@
 import hashlib
 import shutil
 import sys
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from chaos.planting import environment_with
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class Project(NamedTuple):

@@ -3,14 +3,12 @@
 import random
 import re
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.mutants.mutations import Mutant, mutants_of
 from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _OF_GROUPS: Final = "protocols", "runtime", "groups", "web"
 TESTS_OF_PACKAGES: Final = {"protocols": _OF_GROUPS, "runtime": _OF_GROUPS, "store": ("store", "sites")}

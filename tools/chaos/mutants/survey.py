@@ -6,23 +6,19 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, override
+from typing import Final, override
 
 import msgspec
 from pytest import ExitCode  # noqa: PT013
 
 from chaos.mutants import probes
+from chaos.mutants.mutations import Mutant, Span
 from chaos.mutants.plugins import SurveyedTest, SurveyOrder
-from chaos.mutants.project import digest_of
+from chaos.mutants.project import Project, digest_of
 from harness.processes import RunError, running
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from chaos.mutants.mutations import Mutant, Span
-    from chaos.mutants.project import Project
 
 _PROBES: Final = "_mutant_probes_"
 """The name under which a probed file has the module `probes`."""

@@ -3,23 +3,19 @@
 import queue
 import threading
 from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import ExitStack
 from enum import StrEnum
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from chaos.mutants import bench
-from chaos.mutants.project import digest_of
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-    from contextlib import ExitStack
-
-    from chaos.mutants.mutations import Mutant
-    from chaos.mutants.plugins import SurveyedTest
-    from chaos.mutants.project import Project
-    from chaos.mutants.survey import Survey
+from chaos.mutants.mutations import Mutant
+from chaos.mutants.plugins import SurveyedTest
+from chaos.mutants.project import Project, digest_of
+from chaos.mutants.survey import Survey
 
 FINDER_WEIGHT: Final = 0.2
 """The share of its cost by which a test is ranked once it has found a mutant of the same file."""

@@ -4,8 +4,6 @@ Each trial has network namespaces of its own, which vanish with this program. It
 and conntrack. The exit status is 1 if a trial has failed, and 2 if none could run.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -3,8 +3,6 @@
 Each prints a line when it listens. They need only the standard library, so that they start quickly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

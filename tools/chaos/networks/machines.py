@@ -7,20 +7,16 @@ The namespaces have no names. The kernel removes each with its last process, and
 program that has started it ends. So nothing stays behind, even after `kill -9`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json
 import secrets
 import sys
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, Self
+from typing import Final, Literal, Self
 
 from harness.processes import Child, RunError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 PROGRAMS: Final = ("ip", "nft", "conntrack", "nsenter", "unshare", "setpriv")
 PORT: Final = 7400

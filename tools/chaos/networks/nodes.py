@@ -1,7 +1,5 @@
 """Processes of `causalcast node` on the machines of a network, set up as the manual advises."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -9,17 +7,12 @@ import json
 import signal
 import sys
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import Final
 
-from chaos.networks.machines import PORT
+from chaos.networks.machines import PORT, Machine, Network
 from chaos.networks.order import Line
-from harness.processes import RunError
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-
-    from chaos.networks.machines import Machine, Network
-    from harness.processes import Child
+from harness.processes import Child, RunError
 
 STACKS: Final = ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu")
 OVERLAYS: Final = ("pc", "cptcast")

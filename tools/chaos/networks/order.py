@@ -1,11 +1,7 @@
 """The check of causal order, from what nodes have printed. It does not use the product's tags."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 
 class Line(NamedTuple):

@@ -4,8 +4,6 @@ Twice a second it prints a `Report`. The role `floods` broadcasts as fast as it 
 takes two messages a second, and `reads` takes all at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,28 +3,20 @@
 A *case* has one fault that once did harm. A *day* is an ordinary story of a real network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from chaos.networks.machines import PORT
-from chaos.networks.nodes import OVERLAYS, STACKS, START_S, Deployment, until
+from chaos.networks.machines import PORT, Machine
+from chaos.networks.nodes import OVERLAYS, STACKS, START_S, Deployment, Node, until
 from chaos.networks.service import PAYLOAD_BYTES, Report
-from harness.processes import RunError
+from harness.processes import Child, RunError
 from harness.releases import LAST_RELEASE, environment_of
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from chaos.networks.machines import Machine
-    from chaos.networks.nodes import Node
-    from harness.processes import Child
 
 DEAD_PATH_S: Final = 20
 """The 15 s in which a dead path is noticed, and the time to dial again."""

@@ -4,8 +4,6 @@ No Docker engine and no kubelet take part. The containers have a network without
 program. It needs Linux and root. The exit status is 1 if a trial has failed, and 2 if none could run.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -5,8 +5,6 @@ gets a network namespace and a new address. Names resolve through one `/etc/host
 The caller must be root in network and mount namespaces of its own, so that the machine's settings stay as they are.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools
@@ -16,13 +14,11 @@ import signal
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from chaos.pods.image import Image
 from harness.processes import RunError, SyncChild
 from harness.store_sites import until
-
-if TYPE_CHECKING:
-    from chaos.pods.image import Image
 
 PASSWORD: Final = "first-password-" * 4
 SECRET: Final = "first-secret-" * 4

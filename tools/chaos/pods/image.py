@@ -3,8 +3,6 @@
 buildah gets a storage of its own, which is removed afterwards, so the machine's images are neither used nor changed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

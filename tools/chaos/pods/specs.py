@@ -1,17 +1,12 @@
 """This module reads the containers of the Compose file and the manifests, so that no trial repeats their settings."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import yaml
 
 from chaos.pods.containers import Spec
-from chaos.pods.image import DEPLOY
-
-if TYPE_CHECKING:
-    from chaos.pods.image import Image
+from chaos.pods.image import DEPLOY, Image
 
 _NAMESPACE: Final = "shop"
 _OF_A_SERVICE: Final = {"CAUSALCAST_PORT": "tcp://10.77.0.250:6379", "CAUSALCAST_SERVICE_HOST": "10.77.0.250"}

@@ -3,27 +3,21 @@
 A step that fails raises `RunError`, `TimeoutError` or an error of a client.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
 
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from chaos.pods import specs
-from chaos.pods.containers import PASSWORD, SECRET
+from chaos.pods.containers import PASSWORD, SECRET, Container, Engine, Spec
 from harness.processes import RunError
 from harness.store_sites import PATIENCE_S, until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from chaos.pods.containers import Container, Engine, Spec
 
 NEW_PASSWORD: Final = "second-password-" * 4
 NEW_SECRET: Final = "second-secret-" * 4

@@ -3,8 +3,6 @@
 The status is 1 if a run fails. The plan and the whole log of each failure are kept in build/simulate.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os
@@ -13,21 +11,17 @@ import signal
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from chaos.forking import fix_hash_seed
 from chaos.sites import drills
 from chaos.sites.plan import FEATURES, GRAVE_FAULTS, MILD_FAULTS, Plan, draw
-from chaos.sites.runner import run_each, run_for_real, simulate
+from chaos.sites.runner import Result, run_each, run_for_real, simulate
 from chaos.sites.shrink import shrink
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from chaos.sites.runner import Result
 
 FOLDER: Final = Path("build/simulate")
 SHOWN_LINES: Final = 40

@@ -1,25 +1,17 @@
 """This module makes backups during a run, and afterwards founds a store from each to see that it is a causal cut."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator
+from typing import Final
 
 from chaos.sites import keys
 from chaos.sites.checks import check_whole_transactions
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
-from chaos.sites.contents import markers_in, read_all
-from chaos.sites.ledger import Backup
-from chaos.sites.operator import eventually
+from chaos.sites.contents import Contents, markers_in, read_all
+from chaos.sites.ledger import Backup, Ledger, Write
+from chaos.sites.operator import Operator, eventually
 from chaos.sites.plan import ORDINARY, VOTED
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from chaos.sites.contents import Contents
-    from chaos.sites.ledger import Ledger, Write
-    from chaos.sites.operator import Operator
-    from chaos.sites.world import Files, World
+from chaos.sites.world import Files, World
 
 RESTORED: Final = 2
 """So many backups of a run are restored."""

@@ -6,12 +6,11 @@ for a value that `make_call` draws.
 
 from __future__ import annotations
 
+import random
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
     from causalcast.datatypes import Replica
 
 _SETS: Final = """add ELEMENT; update ELEMENTS; copy; union ELEMENTS; intersection ELEMENTS; difference ELEMENTS

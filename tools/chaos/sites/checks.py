@@ -1,7 +1,5 @@
 """The checks at the end of a run, when the store is whole again. They know the ledger, and what the sites answer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -10,25 +8,19 @@ import re
 import sqlite3
 import tempfile
 from collections import Counter
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.runtime.limits import DROP_LINK_S
 from chaos.sites import keys
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
-from chaos.sites.contents import DATABASES, markers_in, read_all
-from chaos.sites.ledger import Failure
-from chaos.sites.operator import eventually
+from chaos.sites.contents import DATABASES, Contents, Value, markers_in, read_all
+from chaos.sites.ledger import Failure, Ledger
+from chaos.sites.operator import Operator, eventually
 from chaos.sites.plan import ORDINARY, STRICT, VOTED
+from chaos.sites.world import World
 from harness.linearizability import Call, judge
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from chaos.sites.contents import Contents, Value
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.operator import Operator
-    from chaos.sites.world import World
 
 CONVERGE_S: Final = 25.0
 NEAR_DEADLINE_S: Final = 3 * 3600

@@ -4,19 +4,14 @@ Where several clients share the keys, all that is asked is that holders end equa
 same sizes and transactions to keys of its own.
 """
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from chaos.sites.commands import FORMS, GENERIC, Commands
+from chaos.sites.connection import Command
 from chaos.sites.keys import DAY_S, LARGE_ELEMENTS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from chaos.sites.connection import Command
-    from chaos.sites.plan import Plan
+from chaos.sites.plan import Plan
 
 KEYS: Final = 3
 TABLE_WEIGHT: Final = 40

@@ -6,19 +6,15 @@ fails until it stands here or in `NOT_DRAWN`. In a form, a capital word stands f
 effect that depends on time, chance or the release of Redis, so that Redis cannot judge it.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+import random
+from collections.abc import Callable
+from typing import Final
 
 from causalcast.store.data.forms.packed import MAX_PACKED_BYTES, MAX_PACKED_ELEMENTS
 from causalcast.store.data.keys.keyspace import MAX_ADDED_SINGLY
 from causalcast.store.data.types.chunks import CHUNK_ELEMENTS
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES
 from chaos.sites.plan import FIXED_LIMITS
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
 
 FAR_S: Final = 4_000_000_000
 """A deadline that no run reaches, by any clock."""

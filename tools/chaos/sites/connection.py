@@ -1,16 +1,12 @@
 """A client of RESP2 that repeats nothing and sends nothing by itself, so that the fate of each request is known."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from collections.abc import Sequence
+from typing import Any, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from chaos.sites.world import World
 
-    from chaos.sites.world import World
-
-Command: TypeAlias = "Sequence[object]"
+type Command = Sequence[object]
 
 REPLY_S: Final = 6.0
 """Longer than a site waits for a home or a place."""

@@ -1,17 +1,12 @@
 """This module reads what a site has, by the commands of any client."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from chaos.sites import keys
-from chaos.sites.connection import Connection, Error, NoReplyError, as_dict
-
-if TYPE_CHECKING:
-    from chaos.sites.connection import Command
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
+from chaos.sites.connection import Command, Connection, Error, NoReplyError, as_dict
+from chaos.sites.ledger import Ledger
+from chaos.sites.world import World
 
 DATABASES: Final = 0, 1
 READ_S: Final = 20.0

@@ -4,26 +4,21 @@ Each row of the tables in store/conflicts.md gets keys of its own, and all rows 
 the manual says in sentences. Each row is played in both directions, and the store itself shows which side was later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import random
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple
 
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
 from chaos.sites.contents import READS
+from chaos.sites.ledger import Ledger
 from chaos.sites.merges import APART_S, isolated
 from chaos.sites.plan import ORDINARY
+from chaos.sites.world import World
 from harness.processes import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
 
 MANUAL: Final = ROOT / "docs/addons/store/conflicts.md"
 MORE_ROWS: Final = """

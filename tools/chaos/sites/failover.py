@@ -4,18 +4,13 @@ During the outage no site names an unfit site while another is ready, and a work
 The workers then stay idle. When all is healed, the sites name one master, and have closed the workers at other sites.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.connection import Connection, NoReplyError, ask
-from chaos.sites.ledger import Failure
+from chaos.sites.ledger import Failure, Ledger
 from chaos.sites.operator import eventually
-
-if TYPE_CHECKING:
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 REPLY_S: Final = 2.5
 AGREEMENT_S: Final = 15.0

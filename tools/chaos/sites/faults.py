@@ -3,29 +3,21 @@
 Faults overlap freely, also at one site. Each tells the ledger what an operator would know of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
 import random
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import Any, Final, NamedTuple
 
 from chaos.sites import backups
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
 from chaos.sites.contents import read_markers
-from chaos.sites.ledger import SYNCED_AFTER_S
-from chaos.sites.operator import eventually
-from chaos.sites.plan import CHANGING, ORDINARY, PLACED, SINGLE, STRICT, VOTED
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.operator import Operator
-    from chaos.sites.plan import Fault
-    from chaos.sites.world import Files, World
+from chaos.sites.ledger import SYNCED_AFTER_S, Ledger
+from chaos.sites.operator import Operator, eventually
+from chaos.sites.plan import CHANGING, ORDINARY, PLACED, SINGLE, STRICT, VOTED, Fault
+from chaos.sites.world import Files, World
 
 TERMINATE_S: Final = 45.0
 """A site that runs must end so soon after SIGTERM."""

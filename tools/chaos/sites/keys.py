@@ -4,15 +4,10 @@ A key's name is `PREFIX:KIND`, or `PREFIX:KIND:MARKER` for the kinds that have a
 removes a marker, so one that is missing was lost.
 """
 
-from __future__ import annotations
+from typing import Any, Final
 
-from typing import TYPE_CHECKING, Any, Final
-
-from chaos.sites.connection import Error
-
-if TYPE_CHECKING:
-    from chaos.sites.connection import Command
-    from chaos.sites.plan import Plan
+from chaos.sites.connection import Command, Error
+from chaos.sites.plan import Plan
 
 GROUP: Final = "workers"
 LARGE_ELEMENTS: Final = 90

@@ -25,19 +25,17 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from chaos.sites import keys
-from chaos.sites.plan import CHANGING, SINGLE, VOTED
+from chaos.sites.plan import CHANGING, SINGLE, VOTED, Plan
+from chaos.sites.world import Files
+from harness.linearizability import Call
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     from chaos.sites.contents import Contents
-    from chaos.sites.plan import Plan
-    from chaos.sites.world import Files
-    from harness.linearizability import Call
 
 MARKER: Final = re.compile(r"<\w+\.\d+>")
 LAST_ROUND: Final = "last"

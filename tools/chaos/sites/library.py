@@ -4,27 +4,21 @@ Each program has a replica with a journal on the site's disk. It makes calls tha
 write is one batch that puts a marker into a value of some type, counts it, and names a marker that its replica had.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 from collections import Counter
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 from causalcast import CausalcastError, GroupClosedError, JoinError, JournalError, datatypes
 from causalcast.virtual.process import CURRENT
 from chaos.sites.calls import CALLS, EXPIRING, make_call
 from chaos.sites.checks import CONVERGE_S
-from chaos.sites.ledger import MARKER
+from chaos.sites.ledger import MARKER, Ledger
 from chaos.sites.operator import RESTART_S, eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 PORT: Final = 7500
 STEP_S: Final = 0.3

@@ -9,22 +9,16 @@ rest. Three rules hold:
 3. A site at which a home or a place does not work says so in its metrics.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.connection import ask
-from chaos.sites.ledger import Failure
-from chaos.sites.operator import eventually
+from chaos.sites.failover import Failover
+from chaos.sites.ledger import Failure, Ledger
+from chaos.sites.operator import Operator, eventually
 from chaos.sites.plan import ORDINARY, PLACED, SMALL_BOUNDS, STRICT, VOTED
-
-if TYPE_CHECKING:
-    from chaos.sites.failover import Failover
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.operator import Operator
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 PROGRESS_S: Final = 25.0
 """A site notices a silent peer after 10 s, and may then wait as long again while it catches up."""

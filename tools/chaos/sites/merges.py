@@ -4,23 +4,18 @@ A *cell* is a string, a field of a hash, a score, or a member of a set. Two site
 from each other, and each assigns, increments and removes some. Then all sites must have what the model gives.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
 import random
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from chaos.sites.connection import Error, NoReplyError, ask
+from chaos.sites.ledger import Ledger
 from chaos.sites.plan import ORDINARY
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 WRITES: Final = 14
 """Of each side."""

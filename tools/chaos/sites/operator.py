@@ -4,24 +4,19 @@ Each remedy names its section of the runbook in its docstring. `tests/sites/test
 the commands that the remedy gives, and the texts that the remedy looks for.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
+import random
 import re
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Final, NoReturn
 
 from chaos.sites.connection import Error, as_dict, ask
+from chaos.sites.ledger import Ledger
 from chaos.sites.plan import EVERY_KEY, SINGLE, SMALL_BOUNDS, STRICT, VOTED
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 POLL_S: Final = 0.2
 RESTART_S: Final = 1.0

@@ -9,30 +9,23 @@ Most of a step's cost is that of its messages between sites. So most replies com
 Redis runs on real time. So the client itself deletes there the key whose short TTL has passed on virtual time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
 import random
 import socket
 from collections import defaultdict, deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Any, Final
 
 from chaos.sites.churn import JudgedChurn
 from chaos.sites.commands import FAR_S, Commands
-from chaos.sites.connection import Connection, Error, NoReplyError, as_dict, encoded, parse
+from chaos.sites.connection import Command, Connection, Error, NoReplyError, as_dict, encoded, parse
 from chaos.sites.contents import READS
-from chaos.sites.ledger import WrongAnswer
+from chaos.sites.ledger import Ledger, WrongAnswer
 from chaos.sites.plan import CHANGING, ORDINARY, PLACED, SINGLE, STRICT, VOTED
+from chaos.sites.world import World
 from harness.store_sites import redis_server
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, Sequence
-
-    from chaos.sites.connection import Command
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
 
 CLIENTS: Final = 3
 ROUND_STEPS: Final = 16

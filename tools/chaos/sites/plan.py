@@ -4,8 +4,6 @@ Each plan uses only some of the features and of the kinds of fault. Such *swarm 
 everything hardly ever does (Groce et al., ISSTA 2012).
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -4,8 +4,6 @@
 fault. The status is 1 if a fault stays unfound. Names as arguments choose some of the faults.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

@@ -1,13 +1,9 @@
 """Counts of the calls that only large values cause, so that a workload which no longer reaches one is noticed."""
 
-from __future__ import annotations
-
 import pkgutil
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections import Counter
-    from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, Final
 
 RARE_PATHS: Final = {
     "edits of paged strings": ("types.pages:PagedString", "written"),

@@ -4,8 +4,6 @@ Some faults need the simulator, and are weaker here. A loss of power is a kill, 
 disk is full by a limit on the size of files. Syncs do not fail, and neither disks nor links are slow.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -18,24 +16,19 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from causalcast.testing.site import metric_values
 from causalcast.virtual.disk import files_in
-from chaos.sites.plan import FIXED_LIMITS
-from chaos.sites.world import Exit
+from chaos.sites.plan import FIXED_LIMITS, Plan
+from chaos.sites.world import Exit, Files
 from harness.network import Network
 from harness.ports import HOST, free_port
 from harness.processes import ROOT, SyncChild
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from chaos.sites.plan import Plan
-    from chaos.sites.world import Files
 
 PROBE_S: Final = 3.0
 

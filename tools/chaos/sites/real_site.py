@@ -1,7 +1,5 @@
 """`causalcast` with the limits of a plan, and with a time of day that is ahead by the seconds in a file."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,10 +1,7 @@
 """One run: the phases in their order, in any world."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
 
 from chaos.sites import backups, drills, keys, merges
 from chaos.sites.checks import Checks
@@ -12,17 +9,14 @@ from chaos.sites.connection import ask
 from chaos.sites.examples import Examples
 from chaos.sites.failover import Failover
 from chaos.sites.faults import Faults
+from chaos.sites.ledger import Ledger
 from chaos.sites.library import Programs
 from chaos.sites.liveness import Liveness
 from chaos.sites.operator import Operator
-from chaos.sites.oracle import CLIENTS, JudgedClient
+from chaos.sites.oracle import CLIENTS, JudgedClient, Redis
 from chaos.sites.plan import FAULT_SECONDS
 from chaos.sites.workload import Client
-
-if TYPE_CHECKING:
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.oracle import Redis
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 
 async def run(world: World, ledger: Ledger, redis: Redis) -> None:

@@ -1,31 +1,25 @@
 """This module runs a plan, in a forked process of its own, and collects its result."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import time
 import traceback
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import Final, NamedTuple
 
 from causalcast.testing import Cluster
 from causalcast.testing.site import import_store
 from chaos.forking import run_forked
 from chaos.sites.ledger import Failure, Ledger
 from chaos.sites.oracle import real_redis
-from chaos.sites.plan import FIXED_LIMITS, LIMITS
+from chaos.sites.plan import FIXED_LIMITS, LIMITS, Plan
 from chaos.sites.rare_paths import count_rare_paths
 from chaos.sites.real import RealWorld
 from chaos.sites.run import run
 from chaos.sites.virtual import TIME_OF_DAY, VirtualWorld
+from chaos.sites.world import World
 from harness.limits import set_limits_by_path
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Iterator
-
-    from chaos.sites.plan import Plan
-    from chaos.sites.world import World
 
 RUN_S: Final = 900.0
 """A run that is not over after so many of its own seconds has failed."""

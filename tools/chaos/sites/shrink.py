@@ -1,20 +1,12 @@
 """This module cuts a failing plan down to few faults, clients and requests, see `chaos.shrinking`."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
 from chaos.shrinking import MAX_RUNS, reduced, shrunk
-from chaos.sites.plan import NEEDS
-from chaos.sites.runner import run_each
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from chaos.sites.plan import Plan
-    from chaos.sites.runner import Result
+from chaos.sites.plan import NEEDS, Plan
+from chaos.sites.runner import Result, run_each
 
 
 def shrink(failed: Result, kind: str, workers: int, max_runs: int = MAX_RUNS) -> Result:

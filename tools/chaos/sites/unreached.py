@@ -3,8 +3,6 @@
 `python -m chaos.sites.unreached 1-40` runs these seeds in plain Python under coverage.py, and prints its report.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

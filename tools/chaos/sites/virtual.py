@@ -1,26 +1,20 @@
 """The simulated world: all sites in this process, on the virtual machines of `causalcast.testing`."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math
 import traceback
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Final
 
 from causalcast.store.engine.places.ciphers import Sealer
+from causalcast.testing import Cluster
 from causalcast.testing.site import KILLED
 from causalcast.virtual.bottleneck import Bottleneck
 from causalcast.virtual.disk import MEAN_SYNC_S
-from chaos.sites.world import Exit
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-    from pathlib import Path
-
-    from causalcast.testing import Cluster
-    from chaos.sites.plan import Plan
-    from chaos.sites.world import Files
+from chaos.sites.plan import Plan
+from chaos.sites.world import Exit, Files
 
 TIME_OF_DAY: Final = 1_800_000_000
 SLOW_SYNC_S: Final = 0.3

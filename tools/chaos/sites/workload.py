@@ -1,28 +1,20 @@
 """The clients. Each is one session at a time, which must find all that it has written, read, or seen the effects of."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
 import re
 from collections import defaultdict, deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final
 
-from chaos.sites import keys
+from chaos.sites import keys, plan
 from chaos.sites.churn import Churn
-from chaos.sites.connection import Connection, Error, NoReplyError
-from chaos.sites.ledger import LAST_ROUND, ROUND_S, Delivery, Write
+from chaos.sites.connection import Command, Connection, Error, NoReplyError
+from chaos.sites.ledger import LAST_ROUND, ROUND_S, Delivery, Ledger, Write
 from chaos.sites.plan import CHANGING, FAULT_SECONDS, ORDINARY, PLACED, SINGLE, STRICT, VOTED
+from chaos.sites.world import World
 from harness.linearizability import Call
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
-
-    from chaos.sites import plan
-    from chaos.sites.connection import Command
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.world import World
 
 NOT_RUN: Final = re.compile(
     r"nothing was written|^(CROSSHOME|CROSSPLACE|ELSEWHERE|BACKLOG|EXECABORT|OOM|LOADING this site|MISCONF writes wait)"

@@ -1,13 +1,9 @@
 """What a run needs of the machines on which its sites run."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Coroutine
-    from pathlib import Path
+import asyncio
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import NamedTuple, Protocol, TypeAlias
 
 Files: TypeAlias = dict[str, bytes]
 

@@ -4,8 +4,6 @@ A queue's program takes a role and a port. A `worker` prints the number of each 
 lines `FIRST COUNT`, adds those jobs in one call, and prints the seconds that this took, or `failed` and why.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

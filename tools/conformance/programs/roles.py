@@ -1,7 +1,5 @@
 """What the Python programs of the queues share."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -7,17 +7,16 @@ its members count as crashed: a message that was only under way at the end is no
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from causalcast.audit.broadcasts.findings.notes import listed
 from causalcast.audit.errors import InputUnusable, NothingJudged
+from causalcast.audit.result import AuditResult, Finding
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     from causalcast.audit.reading.formats import File
-    from causalcast.audit.result import AuditResult, Finding
 
 
 @dataclass(slots=True)

@@ -12,37 +12,31 @@ No step grows with the square of the number of messages.
 No timestamp decides order: happens-before comes from the order of each log's rows alone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from causalcast.audit.broadcasts.causality.across_topics import AcrossTopics, Numbering
 from causalcast.audit.broadcasts.causality.clock import Clock, ClockWithFindings, build_clock
 from causalcast.audit.broadcasts.checks.replay import Replays, replay_logs
+from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.findings.judged import Judged
 from causalcast.audit.broadcasts.logs import bundle_file
 from causalcast.audit.broadcasts.logs.bundles import Bundle
 from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.broadcasts.logs.indexing import index_logs
+from causalcast.audit.broadcasts.logs.indices import Bodies, Indices, LogIndex
 from causalcast.audit.columns import merge
 from causalcast.audit.engine.base import Keep, LocalEngine, Output, StageEngine, Tasks
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.rules import DEFAULT_RULES, AuditRules
 from causalcast.spark.progress import step
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-    from pathlib import Path
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.logs.indices import Bodies, Indices, LogIndex
 
 TOGETHER: Final = 1_000_000
 """The most rows that one call indexes or replays. A longer log gets a call of its own."""

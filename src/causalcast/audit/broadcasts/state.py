@@ -8,17 +8,16 @@ state that is damaged, or was written by other code, is discarded.
 A later audit still judges all rows. Deciding which old messages no new row affects would duplicate every check.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import time
 import uuid
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from functools import cache
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import filelock
 import msgspec
@@ -30,9 +29,6 @@ from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import Facts
 from causalcast.audit.reading.sources import File
 from causalcast.support.version import __version__
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 MANIFEST: Final = "manifest.json"
 _GRANULARITY: Final = 2 * 10**9

@@ -7,15 +7,14 @@ A *stage* is a generator function of one task. The values that it yields go to t
 from __future__ import annotations
 
 import zlib
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 from causalcast.spark.progress import step
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
-
     import pyarrow as pa
     from pyspark.sql import DataFrame
 
@@ -25,7 +24,7 @@ Tasks: TypeAlias = Any
 """A list of tasks, or `Output.kept` of the same engine."""
 Order: TypeAlias = tuple[int, ...]
 """Natural numbers by which the results of all tasks are sorted."""
-Unpack: TypeAlias = "Callable[[Iterable[pa.RecordBatch]], Iterator[tuple[Order, Any]]]"
+type Unpack = Callable[[Iterable[pa.RecordBatch]], Iterator[tuple[Order, Any]]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,18 +5,13 @@ file's name travels, and its arrays are mapped into memory, so a reader pays for
 are pickles, as Spark's own tasks are: only the run that wrote one reads it.
 """
 
-from __future__ import annotations
-
 import pickle
 import uuid
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, cast
+from pathlib import Path
+from typing import Final, cast
 
 import pyarrow as pa
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
 
 _ALIGNMENT: Final = 64
 SMALL: Final = 4096

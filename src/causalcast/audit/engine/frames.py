@@ -1,7 +1,5 @@
 """DataFrames of Spark as sources, for code that must also load where PySpark is not installed."""
 
-from __future__ import annotations
-
 
 def is_frame(sources: object) -> bool:
     """Whether the sources are a DataFrame of Spark."""

@@ -5,8 +5,6 @@ wait there and Spark moves their names (`depot`). Without one, kept values remai
 shuffles them by key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -15,15 +13,17 @@ import socket
 import struct
 import tempfile
 import uuid
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 from pyspark import StorageLevel, cloudpickle
+from pyspark.sql import DataFrame, SparkSession
 from pyspark.taskcontext import TaskContext
 
 from causalcast.audit.engine.base import FrameTasks, Keep, Numbered, Order, Output, Tasks, Unpack, routed
@@ -33,12 +33,6 @@ from causalcast.spark import jobs
 from causalcast.spark.progress import step
 from causalcast.spark.session import is_connect, on_this_machine
 from causalcast.support.version import __version__
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from pyspark.sql import DataFrame, SparkSession
-
 
 TASKS_PER_CORE: Final = 8
 """The most Spark tasks of a stage for each core. Beyond that, one Spark task runs several of the stage's tasks."""

@@ -5,17 +5,13 @@
 - That of its tests: `w KEY VALUE` and `r KEY VALUE`, a line of `-` between transactions, of `=` between sessions.
 """
 
-from __future__ import annotations
-
 import re
-from typing import IO, TYPE_CHECKING, Final
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, Final
 
 from causalcast.audit.histories.history import FAILED, OK, ClientHistory, KeyRead, KeyWrite, Loaded
 from causalcast.trace.importers.items import Rejected, lines_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 MAX_LINE: Final = 1 << 16
 _PLUME: Final = re.compile(r"([rw])\(([^,()]+),([^,()]+),([^,()]+),([^,()]+)\)", re.IGNORECASE)

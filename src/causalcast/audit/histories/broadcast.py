@@ -7,18 +7,13 @@ one that was not broadcast. Costs the elements that were read, once, and all mes
 read is final if it begins after the last broadcast.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from causalcast.audit.histories.history import FAILED, OK, column
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.audit.histories.resolve import Resolved
+from causalcast.audit.histories.resolve import Resolved
 
 DELIVERY: Final = "eventual-delivery"
 NO_DUPLICATION: Final = "no-duplication"

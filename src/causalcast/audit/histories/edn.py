@@ -4,8 +4,6 @@ The package `edn_format` takes 2.6 ms for an operation, a hundred times what thi
 thousands. Keywords, symbols and the keys of maps become strings; lists, vectors and sets lists; tags are dropped.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -4,14 +4,10 @@ A file is a sequence of maps, or one vector, list or array of maps; EDN and JSON
 one operation in memory, so that a file may be large, and a broken operation spoils only itself.
 """
 
-from __future__ import annotations
-
+import mmap
 import re
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    import mmap
-    from collections.abc import Iterator
+from collections.abc import Iterator
+from typing import Final
 
 MAX_FORM_BYTES: Final = 1 << 24
 """A larger operation ends the reading."""

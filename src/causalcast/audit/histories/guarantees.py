@@ -15,22 +15,17 @@ O(reads * sessions that use the key * log). Lists and sets: a read has to contai
 with all writes of its key, which is the size of what it returned where it is complete.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from causalcast.audit.arrays import Ints
+from causalcast.audit.histories.resolve import TransactionClocks
 
-    from numpy.typing import NDArray
-
-    from causalcast.audit.histories.resolve import TransactionClocks
-
-    Ints = NDArray[np.int64]
-    Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 GUARANTEES: Final = (
     "read-your-writes",

@@ -1,20 +1,14 @@
 """A client history in memory: what each session wrote and read, as columns of small integers."""
 
-from __future__ import annotations
-
 from array import array
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints
 
 Model: TypeAlias = Literal["register", "list", "set"]
 """What a read of a key returns: its last value, the list of what was appended, or the set of what was added."""

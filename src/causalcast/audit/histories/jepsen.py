@@ -10,12 +10,12 @@ processes each completed operation is a session of its own. An operation that is
 - Maelstrom's `broadcast`, which is `add`, and `read-init`, which is `read`.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
+import mmap
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard
+from typing import Any, Final, TypeGuard
 
 import msgspec
 
@@ -24,16 +24,12 @@ from causalcast.audit.histories.forms import BrokenOperation, forms
 from causalcast.audit.histories.history import FAILED, MAYBE, OK, ClientHistory, KeyRead, KeyWrite, Loaded, Model
 from causalcast.trace.importers.items import process_name
 
-if TYPE_CHECKING:
-    import mmap
-    from collections.abc import Iterable, Iterator, Sequence
-
 _STATUS: Final = {"ok": OK, "info": MAYBE, "fail": FAILED}
 _SIMPLE: Final = ("read", "write", "add", "cas")
 _SYNONYMS: Final = {"broadcast": "add", "read-init": "read"}
 _SAMPLE: Final = 10_000
 """Operations by which the shape of a history is told."""
-_Steps: TypeAlias = "list[KeyWrite | KeyRead]"
+type _Steps = list[KeyWrite | KeyRead]
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,20 +4,15 @@ An operation is a line of process, type, function and value, apart by tabs or sp
 it, and an error behind it. All other lines are passed over.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, Any, Final
 
 from causalcast.audit.histories.edn import read_edn
 from causalcast.audit.histories.forms import MAX_FORM_BYTES, BrokenOperation
 from causalcast.support.decoding import escaped
 from causalcast.trace.importers.items import Rejected, lines_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-    from typing import IO
 
 OPERATION: Final = re.compile(
     rb"(?m)(?:^[ \t]*+(?:\d++[ \t]++(?=\d|:nemesis))?|jepsen\.(?:util|print)[: \t-]++)"

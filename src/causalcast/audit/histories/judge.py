@@ -10,16 +10,18 @@ Cost: clocks O(n k) for n transactions of k sessions, demands O(reads * sessions
 O(n + edges). From `SPARK_ROWS` reads and writes on Spark computes the demands, key by key in parallel.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, get_args
+from pathlib import Path
+from typing import Final, get_args
 
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
+from causalcast.audit.arrays import Ints
 from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.graph import cycle
@@ -34,14 +36,7 @@ from causalcast.audit.histories.result import Consistency, HistoryFinding, Histo
 from causalcast.audit.histories.words import Words
 from causalcast.spark.session import spark_session
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-    from pathlib import Path
-
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
-    Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 SPARK_ROWS: Final = 300_000
 """Reads and writes from which on starting Spark is worth it."""

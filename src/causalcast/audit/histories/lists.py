@@ -1,19 +1,12 @@
 """The order of a list's elements. The reads of one list must be prefixes of one another, which orders its writes."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import numpy as np
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.histories.resolve import Resolved, TransactionClocks
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints
+from causalcast.audit.histories.resolve import Resolved, TransactionClocks
 
 
 @dataclass(slots=True)

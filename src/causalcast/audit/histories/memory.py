@@ -7,20 +7,13 @@ read returned, too. That may put more writes before the session's reads, so it i
 A round costs the session's transactions and reads, times all sessions. Only the session's own clocks change.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import portions
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.histories.resolve import Resolved, TransactionClocks
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints, portions
+from causalcast.audit.histories.resolve import Resolved, TransactionClocks
 
 
 class Demands(NamedTuple):

@@ -10,10 +10,9 @@ The file's ending selects the format, and `--format` overrides it. A file may be
 * `awdit`, for `.txt`: either of AWDIT's two text forms.
 """
 
-from __future__ import annotations
-
 import mmap
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.histories.awdit import MAX_LINE, read_awdit
@@ -22,9 +21,6 @@ from causalcast.audit.histories.jepsen import maps_in, read_jepsen, value_text
 from causalcast.audit.histories.jepsen_log import OPERATION, logged_operations
 from causalcast.trace.importers import ImportUnusable
 from causalcast.trace.importers.text import open_log
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 __all__ = ["FORMATS", "Loaded", "load_history"]
 

@@ -5,23 +5,19 @@ its clocks are computed once, in topological order, one entry a session: `n` tra
 `n * k` cells twice (all that happened before; what the session itself has read).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
+from causalcast.audit.arrays import Ints
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.graph import cycle, order_of
 from causalcast.audit.histories.history import FAILED, MAYBE, ClientHistory, column
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
-    Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 NOBODY: Final = -1
 """Stands for the write of a value that nobody wrote."""

@@ -1,7 +1,5 @@
 """What the check of a history finds, as plain values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 

@@ -1,14 +1,9 @@
 """The findings on a history in words: each operation with its session, file and line."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.histories.history import FAILED
-from causalcast.audit.histories.resolve import NOBODY
-
-if TYPE_CHECKING:
-    from causalcast.audit.histories.resolve import Resolved, Trouble
+from causalcast.audit.histories.resolve import NOBODY, Resolved, Trouble
 
 MAX_VALUE: Final = 60
 MAX_WALK: Final = 20

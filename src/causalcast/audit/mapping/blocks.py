@@ -10,12 +10,11 @@ For any other block `columns_in` raises `NotPlain`, and the caller reads it as r
 and the same tally. So each rule here is the condition under which a step of the other way changes nothing.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 import re
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 import numpy as np
@@ -26,15 +25,11 @@ from causalcast.audit.mapping.columnar import NotPlain
 from causalcast.audit.mapping.enrichment import ANY_DAY
 from causalcast.audit.mapping.envelopes.notices import NOTICE, WORD_OF_NOTICES
 from causalcast.audit.mapping.envelopes.prefixes import MAY_HAVE_A_PREFIX, entry_on
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, columns_of
 from causalcast.audit.mapping.records import record_of
 from causalcast.audit.mapping.unwrapping import ENVELOPE_KEYS, is_wrapped
 from causalcast.audit.reading.values import any_true
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from causalcast.audit.mapping.file import LogMapping
 
 _ODD_CHARACTERS: Final = ("\N{NO-BREAK SPACE}".encode(), "\ufeff".encode())
 _MAY_BE_JSON: Final = r"^[^0-9A-Za-z]*\{"

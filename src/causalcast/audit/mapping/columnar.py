@@ -4,9 +4,7 @@ Only plain columns are read so. For anything else these functions raise `NotPlai
 records, which gives the same values and also names what is wrong with a row.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -14,9 +12,6 @@ import pyarrow.compute as pc
 from causalcast.audit.mapping.file import NANOSECONDS, PLACEHOLDER, SERVICE
 from causalcast.audit.mapping.patterns import service_of
 from causalcast.audit.mapping.times import in_iso_8601, nanoseconds, time_of
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 
 class NotPlain(Exception):  # noqa: N818 - no error: the caller takes the slower way

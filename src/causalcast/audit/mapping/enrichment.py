@@ -1,21 +1,16 @@
 """The step between unwrapping and extraction: records get the fields that a mapping's patterns or preset find."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.patterns import EVENT, EVERY_LINE, TIME, fields_of
 from causalcast.audit.mapping.presets import is_of_preset
-from causalcast.audit.mapping.records import RecordChunk, searched_text, without_colours
+from causalcast.audit.mapping.records import Record, RecordChunk, searched_text, without_colours
 from causalcast.audit.mapping.spans import SENDER, SpanReader
 from causalcast.audit.mapping.times import is_newest_first
 from causalcast.audit.mapping.workers import IN_OTHER_FILE, WORKERS, JobTally, WorkerLines, may_be_about_a_job
-
-if TYPE_CHECKING:
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.records import Record
 
 ANY_DAY: Final = "1970-01-02"
 """The date of a time that has none, as RQ logs it. Midnight of the day before would be 0, which means no time."""

@@ -1,29 +1,33 @@
 """From records to events: the mapped fields of the lines that matter, and an account of all other lines."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from causalcast.audit.arrays import heads_of
 from causalcast.audit.events import EVICT, NO_VALUE, RECEIVE, SEND
 from causalcast.audit.mapping import columnar
 from causalcast.audit.mapping.blocks import columns_in
 from causalcast.audit.mapping.enrichment import Enricher
-from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.envelopes.entry import ENVELOPE, CollectedEntry
 from causalcast.audit.mapping.envelopes.notices import MOST_NOTICES, NOTICE, WORD_OF_NOTICES, DroppedLines, is_unit_of
 from causalcast.audit.mapping.envelopes.prefixes import pod_in
-from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, PLACEHOLDER, SERVICE
+from causalcast.audit.mapping.envelopes.responses import ResponsePage
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, PLACEHOLDER, SERVICE, LogMapping
 from causalcast.audit.mapping.patterns import TIME, VALUE, service_of
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, unfit_ranges
 from causalcast.audit.mapping.records import (
+    LineBlock,
+    Record,
+    RecordChunk,
     from_block,
     from_rows,
     from_texts,
@@ -39,16 +43,6 @@ from causalcast.audit.reading import rotation
 from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.values import Unfit, name_of, number_of, shown
 from causalcast.support.decoding import ESCAPED_BYTE, NOT_UTF8, SAVE_AS_UTF8
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.mapping.envelopes.entry import CollectedEntry
-    from causalcast.audit.mapping.envelopes.responses import ResponsePage
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.records import LineBlock, Record, RecordChunk
 
 TEXT: Final = pa.large_string()
 EVENTS: Final = pa.schema(

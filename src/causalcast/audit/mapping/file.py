@@ -1,17 +1,16 @@
 """The mapping file: its tables, and the message for each mistake in it. `mapping.md` has the format."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import re
 import tomllib
 import unicodedata
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast, get_args, get_type_hints
+from pathlib import Path
+from typing import Any, Final, cast, get_args, get_type_hints
 
 import msgspec
 
@@ -26,11 +25,7 @@ from causalcast.audit.reading.values import shown
 from causalcast.audit.rules import DEFAULT_RULES, MAX_GRACE, AuditRules, Wildcards
 from causalcast.support.decoding import UndecodableError, decode
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
-    from pathlib import Path
-
-MappingSource: TypeAlias = "str | Path | Mapping[str, Any] | LogMapping"
+type MappingSource = str | Path | Mapping[str, Any] | LogMapping
 """The path of a mapping file, the name of a preset, or the tables of a mapping as dictionaries."""
 
 VERSION: Final = 1

@@ -4,40 +4,31 @@ In a directory, the audit reads files that end in `.log`, `.logfmt`, `.out`, `.t
 `.jsonl`, `.csv` or `.parquet`, and any other file with an event in its first 16 KiB.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 import msgspec
+import pyarrow as pa
 
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.extraction import Extractor
-from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, LogMapping
 from causalcast.audit.mapping.patterns import EVENT, TIMESTAMP
 from causalcast.audit.mapping.unwrapping import Unwrapper, from_responses, holds_responses
 from causalcast.audit.reading import parquet_rows, reader, rotation
-from causalcast.audit.reading.formats import HEAD, LOG_NAME, head_of, partition_in, sniff
+from causalcast.audit.reading.csv_rows import CsvHeader
+from causalcast.audit.reading.formats import HEAD, LOG_NAME, File, Form, Sniffed, head_of, partition_in, sniff
 from causalcast.audit.reading.sources import Inputs, find_inputs
-from causalcast.audit.reading.storage import canonical
+from causalcast.audit.reading.storage import ListedFile, canonical
 from causalcast.audit.reading.text import lines_of
 from causalcast.audit.reading.values import FileRefused
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
-
-    import pyarrow as pa
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.reading.csv_rows import CsvHeader
-    from causalcast.audit.reading.formats import File, Form, Sniffed
-    from causalcast.audit.reading.storage import ListedFile
 
 _NO_LOG: Final = re.compile(r".*\.(toml|md|rst|py|sh|ya?ml|html)", re.IGNORECASE | re.DOTALL)
 """The names of files that are no logs, although they may quote one."""

@@ -7,6 +7,7 @@ This is the one adapter for Kafka's records, which every entry point uses. A rec
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
@@ -15,16 +16,12 @@ import pyarrow as pa
 
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor, SpanTally
-from causalcast.audit.mapping.file import FILE
+from causalcast.audit.mapping.file import FILE, LogMapping
 from causalcast.audit.mapping.files import is_used
 from causalcast.audit.reading import reader
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from pyspark.sql import DataFrame
-
-    from causalcast.audit.mapping.file import LogMapping
 
 FILE_COLUMN: Final = "causalcast_file"
 NO_FILE: Final = "DataFrame"

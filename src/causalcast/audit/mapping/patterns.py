@@ -4,11 +4,10 @@ Patterns are matched against a whole column of lines: a template by `templates`,
 own by Python's `re`, whose syntax it is written in.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -17,9 +16,6 @@ import pyarrow.compute as pc
 from causalcast.audit.mapping.templates import TEMPLATE_PART, TIME_EXPRESSION, values_in
 from causalcast.audit.reading.values import any_true, shown
 from causalcast.support.decoding import ESCAPED_BYTE
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 EVERY_LINE: Final = "every_line"
 """The key of `[patterns]` for patterns that mean no event, and only give fields to the lines of events."""

@@ -1,7 +1,5 @@
 """The part of a mapping that only queues have: their events, and the table `[promise]`."""
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 import msgspec

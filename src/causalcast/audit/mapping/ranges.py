@@ -1,15 +1,11 @@
 """Lines about a range of offsets, as a consumer of batches logs them. Such a line gives an event for each offset."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 RANGE_FIELDS: Final = {"last_offset": 1, "next_offset": 0}
 """The fields that end a range, each with what must be added to its value to give the first offset beyond the range."""

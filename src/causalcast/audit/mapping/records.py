@@ -1,16 +1,14 @@
 """The records of a log in its own shape: JSON, logfmt, CSV or Parquet in, dictionaries with their lines out."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import csv
 import itertools
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -18,18 +16,14 @@ import pyarrow as pa
 from causalcast.audit.mapping.envelopes.entries import ExportColumns, folded_title
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
 from causalcast.audit.mapping.envelopes.prefixes import entry_on
+from causalcast.audit.mapping.envelopes.responses import ResponsePage
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.patterns import COLOUR
 from causalcast.audit.reading.csv_rows import MOST_TITLE_LINES, SEPARATORS, CsvHeader
 from causalcast.audit.reading.json_rows import document_records, parsed
 from causalcast.audit.reading.text import MAX_LINE, lines_of, whole_lines
 from causalcast.audit.reading.values import FileRefused, Unfit
 from causalcast.support.decoding import escaped, without_mark
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-
-    from causalcast.audit.mapping.envelopes.responses import ResponsePage
-    from causalcast.audit.mapping.file import LogMapping
 
 Record = Mapping[str, Any]
 

@@ -14,14 +14,9 @@ A record has the attributes of the span and of its resource, and these fields:
 Spans are related to each other within two chunks of records, since related spans are exported close together.
 """
 
-from __future__ import annotations
-
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+from typing import Any, Final
 
 SENDER: Final = "$sender"
 _OPERATIONS: Final = {

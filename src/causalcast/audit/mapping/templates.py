@@ -7,19 +7,14 @@ word. There `{topic}` ends at the first `-`. That is also the shortest value, wh
 strict match is the general one. Only the lines in which it fails, as for the topic `eu-orders`, need the general form.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
+from numpy.typing import NDArray
 
 _CLOCK: Final = r"\d\d:\d\d:\d\d(?:[.,]\d+)?"
 TIME_EXPRESSION: Final = rf"\d{{4}}[-/]\d\d[-/]\d\d[T ]{_CLOCK}(?: ?(?:Z\b|UTC|[+-]\d\d:?\d\d\b))?|\b{_CLOCK}"

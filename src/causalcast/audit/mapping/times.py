@@ -1,20 +1,16 @@
 """Times as logs write them, in nanoseconds since 1970."""
 
-from __future__ import annotations
-
 import contextlib
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.mapping.file import NANOSECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _ERA: Final = range(10**18, 4 * 10**18)
 """Nanoseconds from 2001 to 2096. A number falls within them in at most one unit."""

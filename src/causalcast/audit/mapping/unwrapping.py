@@ -3,13 +3,11 @@
 Afterwards a record is what the application's plain file would have given, with its entry under the key `ENVELOPE`.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -19,23 +17,18 @@ from causalcast.audit.mapping.envelopes.prefixes import entry_on
 from causalcast.audit.mapping.envelopes.responses import (
     EMPTY_PAGE,
     RESPONSE_KEYS,
+    ResponsePage,
     may_begin_a_response,
     page_of_a_download,
     response_in,
 )
 from causalcast.audit.mapping.file import CONTAINER
-from causalcast.audit.mapping.records import AT_ONCE, RecordChunk, record_of, searched_text, without_colours
+from causalcast.audit.mapping.records import AT_ONCE, Record, RecordChunk, record_of, searched_text, without_colours
 from causalcast.audit.mapping.times import time_of
 from causalcast.audit.reading.json_rows import document_records, parsed
 from causalcast.audit.reading.text import MAX_LINE
 from causalcast.audit.reading.values import FileRefused, Unfit
 from causalcast.support.decoding import escaped
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.audit.mapping.envelopes.responses import ResponsePage
-    from causalcast.audit.mapping.records import Record
 
 MAX_RESPONSE_BYTES: Final = 128 * 2**20
 """The most bytes of a file with the responses of a search API. Such a file is parsed whole, to sort its entries."""

@@ -20,20 +20,14 @@ What the presets can and cannot tell:
   to `[events]`.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP, with_plain_spaces
+from causalcast.audit.mapping.patterns import EVENT, SEARCHED, TIME, TIMESTAMP, LinePattern, with_plain_spaces
 from causalcast.audit.mapping.presets import BARE_STARTS, DESCRIBED_STARTS
 from causalcast.audit.mapping.records import without_colours
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.mapping.patterns import LinePattern
 
 _PREFIXES: Final = {
     "celery": re.compile(r"\[[^\]]*: [A-Z]+/[^\]]*\] "),

@@ -3,30 +3,24 @@
 The driver's tables grow with the processes, groups, topics and buckets, and hold no row for each message.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pyarrow as pa
 
+from causalcast.audit.engine.base import Keep, StageEngine, Tasks
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues import checks, stages, untimed
+from causalcast.audit.queues.checks import CheckTerms
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.queues.dates import dated
 from causalcast.audit.queues.edges import LogDoubt, find_edges, stated_limits
+from causalcast.audit.queues.reading import LocatedPiece
 from causalcast.audit.queues.stages import LogExtent, RowBlock, StagePlan, put_blocks
 from causalcast.audit.queues.stalls import find_stalls
-from causalcast.audit.queues.topic import COMMIT_SECONDS, LoggedOffsets
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from causalcast.audit.engine.base import Keep, StageEngine, Tasks
-    from causalcast.audit.queues.checks import CheckTerms
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.reading import LocatedPiece
-    from causalcast.audit.queues.topic import TopicSnapshot
+from causalcast.audit.queues.topic import COMMIT_SECONDS, LoggedOffsets, TopicSnapshot
 
 STRAY: Final = 0.01
 """The share of the lines at each end of the logs whose times do not decide how time is sliced."""

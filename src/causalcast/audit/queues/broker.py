@@ -9,14 +9,13 @@ import contextlib
 import importlib
 import logging
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from causalcast.audit.kafka import KafkaTopic
 
 BROKER_SECONDS: Final = 20.0

@@ -28,24 +28,17 @@ Each check returns *cases*: rows with the columns `CASES`. The `status` of a cas
 `allowed` by the promise, or `not-judged`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import pyarrow as pa
 
-from causalcast.audit.mapping.promise import DEFAULT_TOLERANCE
-from causalcast.audit.mapping.workers import WORKERS
+from causalcast.audit.mapping.file import LogMapping
+from causalcast.audit.mapping.promise import DEFAULT_TOLERANCE, Promise
+from causalcast.audit.mapping.workers import WORKERS, TaskHolder
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.queues.runs import in_runs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.promise import Promise
-    from causalcast.audit.mapping.workers import TaskHolder
-    from causalcast.audit.queues.database import SqlDatabase
 
 MICROS: Final = 10**6
 """Microseconds in a second."""

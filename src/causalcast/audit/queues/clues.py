@@ -10,16 +10,16 @@ words that have digits. A shape is a clue if
 A clue is what the logs show, and no proof of a cause.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.files import events_in
 from causalcast.audit.mapping.patterns import TIMESTAMP
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
@@ -27,17 +27,11 @@ from causalcast.audit.mapping.records import LineBlock, without_colours
 from causalcast.audit.mapping.times import time_of
 from causalcast.audit.queues.dates import dated_nanoseconds
 from causalcast.audit.queues.quoting import TEXT_FORMS, lines_of, texts_of
+from causalcast.audit.queues.reading import LocatedPiece
 from causalcast.audit.reading.quarantine import MAX_TEXT
+from causalcast.audit.reading.reader import FileSpan
 from causalcast.audit.report.words import count
-from causalcast.audit.result import IncidentClue
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.reading import LocatedPiece
-    from causalcast.audit.reading.reader import FileSpan
-    from causalcast.audit.result import QueueScene
+from causalcast.audit.result import IncidentClue, QueueScene
 
 MOST_LOGS: Final = 8
 """The most logs that are searched for one incident."""

@@ -6,6 +6,7 @@ import contextlib
 import os
 import tempfile
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
@@ -15,8 +16,6 @@ from causalcast.audit.errors import AuditError
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     import duckdb
 
 _BATCH_ROWS: Final = 1_000_000

@@ -4,17 +4,12 @@ The reading puts such a time on 2 January 1970. That is good enough while no lin
 one, those times would seem decades old, and would move the edges of the logs: so they get the date of the others.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.extraction import SpanTally
 from causalcast.audit.queues.checks import MICROS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.audit.mapping.extraction import SpanTally
 
 _HOUR: Final = 3600 * MICROS
 _DAY: Final = 24 * _HOUR

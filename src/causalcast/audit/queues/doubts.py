@@ -27,22 +27,16 @@ Logs without a finding are inconclusive in these cases:
 * A pod's least lag is within a minute of whole hours. Usual cause: a time without a zone.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.audit.queues.checks import MICROS, stated_routes
+from causalcast.audit.mapping.file import LogMapping
+from causalcast.audit.queues.checks import MICROS, CheckTerms, stated_routes
+from causalcast.audit.queues.database import SqlDatabase
+from causalcast.audit.queues.edges import LogDoubt
 from causalcast.audit.report.words import count, date_and_time, plural, quantity
 from causalcast.audit.result import QUEUE_LOSS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.checks import CheckTerms
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.edges import LogDoubt
 
 MOST_DOUBTS: Final = 10
 """The most sentences of one sort."""

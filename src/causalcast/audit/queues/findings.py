@@ -1,22 +1,16 @@
 """From the tables of results to the bounded sample of them that a person reads."""
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from causalcast.audit.mapping.promise import Promise
 from causalcast.audit.queues.checks import OF_PUBLISHER
-from causalcast.audit.queues.stages import IN_ORDER, LAG_SLICES, SAMPLE
+from causalcast.audit.queues.database import SqlDatabase
+from causalcast.audit.queues.stages import IN_ORDER, LAG_SLICES, SAMPLE, LogExtent
 from causalcast.audit.report.words import plural
 from causalcast.audit.result import MOST_LOST, GroupTotals, LogLine, LostMessage, QueueFinding, TimeSeries
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from causalcast.audit.mapping.promise import Promise
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.stages import LogExtent
 
 MOST_GROUPS: Final = 200
 """The most groups in a result."""

@@ -5,26 +5,19 @@ those are an incident of their own. The sentences state what the logs show, and 
 Messages are placed by the time of their publishing, so that neither a lag nor a consumer's clock moves them.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.clues import Scope
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.queues.dates import dated
-from causalcast.audit.queues.edges import RAGGED
+from causalcast.audit.queues.edges import RAGGED, LogDoubt
 from causalcast.audit.queues.runs import logged_id
-from causalcast.audit.queues.stages import LAG_SLICES
+from causalcast.audit.queues.stages import LAG_SLICES, LogExtent
 from causalcast.audit.report.words import date_and_time, plural
 from causalcast.audit.result import GroupFlow, PodLife, QueueScene, TimeSeries
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.edges import LogDoubt
-    from causalcast.audit.queues.stages import LogExtent
 
 MOST_INCIDENTS: Final = 5
 MOST_PARTITIONS: Final = 4

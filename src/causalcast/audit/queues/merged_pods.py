@@ -5,25 +5,19 @@ process that was restarted, or that logs no failures. The text tells these apart
 than their times, and do so before the id, where prefixes stand. In JSON, they may differ in any text.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator, Sequence
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, LogMapping
 from causalcast.audit.mapping.patterns import TIMESTAMP
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.queues.findings import log_line
 from causalcast.audit.queues.quoting import with_texts
+from causalcast.audit.queues.reading import LocatedPiece
 from causalcast.audit.queues.runs import logged_id
+from causalcast.audit.reading.reader import FileSpan
 from causalcast.audit.report.queue import location
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.reading import LocatedPiece
-    from causalcast.audit.reading.reader import FileSpan
-    from causalcast.audit.result import LogLine
+from causalcast.audit.result import LogLine
 
 _MOST_PAIRS: Final = 50
 _OF_A_LONE_CONSUMER: Final = """

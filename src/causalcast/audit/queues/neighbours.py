@@ -3,16 +3,12 @@
 A window of DuckDB sorts whole items, with all their texts. Sorting only numbers takes a fifth of the time.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+from numpy.typing import NDArray
 
 _LANE: Final = ("topic", "grp", "lane")
 _NUMBERS: Final = ("item.ordinal", "item.sent.micros", "item.sent.file", "item.sent.line")

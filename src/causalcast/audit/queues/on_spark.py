@@ -1,25 +1,18 @@
 """What the audit of a queue asks of Spark besides running stages: who can read the logs, and cases as DataFrames."""
 
-from __future__ import annotations
-
 import itertools
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 import pyarrow as pa
+from pyspark.sql import DataFrame, SparkSession
 
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.reading import storage
+from causalcast.audit.reading.formats import File
 from causalcast.audit.reading.spark_rows import BY_DRIVER, is_fetchable, unseen
 from causalcast.spark.session import on_this_machine
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from pyspark.sql import DataFrame, SparkSession
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.reading.formats import File
 
 
 def fetched(session: SparkSession, mapping: LogMapping, files: Sequence[File]) -> DataFrame | None:

@@ -20,11 +20,11 @@ The JSON object has the attributes of the `AuditResult` and of its `queue`: `ver
 since 1970. `evidence` lists lines with `micros`, `file`, `line`, `event`, `process` and `id`, where 0 means unknown.
 """
 
-from __future__ import annotations
-
 import json
+from collections.abc import Iterable
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -39,16 +39,10 @@ from causalcast.audit.broadcasts.findings.outputs import (
     write_whole,
 )
 from causalcast.audit.queues.checks import CASES, REPORTED
-from causalcast.audit.result import QueueFinding
+from causalcast.audit.queues.database import SqlDatabase
+from causalcast.audit.result import AuditResult, Finding, QueueFinding
 from causalcast.support.version import __version__
 from causalcast.support.whole_files import put_in_place
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
-
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.result import AuditResult, Finding
 
 SUMMARIES: Final = {"groups": "FROM totals", "lag": "FROM lag"}
 """The query of each table that a user gets besides the cases, as a Parquet file or a DataFrame."""

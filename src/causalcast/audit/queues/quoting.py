@@ -3,31 +3,24 @@
 The checks carry only files and lines.
 """
 
-from __future__ import annotations
-
 import bisect
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pyarrow.compute as pc
 
 from causalcast.audit.mapping.envelopes.entry import ENVELOPE
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.unwrapping import from_responses
 from causalcast.audit.queues.dates import dated_nanoseconds
-from causalcast.audit.queues.reading import Receipt, read_spans
+from causalcast.audit.queues.reading import LocatedPiece, Receipt, read_spans
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.quarantine import MAX_TEXT
 from causalcast.audit.reading.text import whole_lines
-from causalcast.audit.result import OwnLine
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.reading import LocatedPiece
-    from causalcast.audit.result import LogLine, QueueFinding, QueueScene
+from causalcast.audit.result import LogLine, OwnLine, QueueFinding, QueueScene
 
 MOST_SPANS: Final = 32
 """The most spans that are read again. A line in any further span is shown by its fields."""

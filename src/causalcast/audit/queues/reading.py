@@ -9,30 +9,24 @@ gets the id's only topic, and the process's only group. If a publisher names no 
 message is owed to every group.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from causalcast.audit.mapping import records
-from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.extraction import Extractor, SpanTally
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.files import events_in
 from causalcast.audit.mapping.frames import pieces_of
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
 from causalcast.audit.mapping.ranges import RANGE_FIELDS, range_lengths, spread_ranges
 from causalcast.audit.queues.checks import OF_PUBLISHER, CheckTerms
 from causalcast.audit.reading import reader
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from causalcast.audit.mapping.extraction import SpanTally
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.reading.formats import File
+from causalcast.audit.reading.formats import File
 
 ROWS: Final = pa.schema(
     [

@@ -3,37 +3,33 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.audit.engine.base import LocalEngine
+import pyarrow as pa
+
+from causalcast.audit.engine.base import LocalEngine, Output, StageEngine, Tasks
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.kafka import KafkaTopic
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.frames import OFFSET_COLUMN, log_rows
 from causalcast.audit.mapping.promise import Promise
 from causalcast.audit.queues import checks, reading, stages, verdict
 from causalcast.audit.queues.batch import Buckets
-from causalcast.audit.queues.database import duck_database
+from causalcast.audit.queues.database import SqlDatabase, duck_database
 from causalcast.audit.queues.outputs import SUMMARIES, write_outputs
 from causalcast.audit.queues.topic import TopicSnapshot
 from causalcast.audit.queues.verdict import Logs
 from causalcast.audit.reading import parquet_rows, reader
-from causalcast.audit.reading.sources import refuse_changed
+from causalcast.audit.reading.formats import File
+from causalcast.audit.reading.sources import Inputs, refuse_changed
+from causalcast.audit.result import AuditResult
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-    from pathlib import Path
-
-    import pyarrow as pa
     from pyspark.sql import DataFrame, SparkSession
-
-    from causalcast.audit.engine.base import Output, StageEngine, Tasks
-    from causalcast.audit.kafka import KafkaTopic
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.reading.formats import File
-    from causalcast.audit.reading.sources import Inputs
-    from causalcast.audit.result import AuditResult
 
 _BYTES_OF_A_LINE: Final = 150
 

@@ -3,24 +3,18 @@
 The guess reads only a sample, in which a group may be absent. So this reads the logs once more, in this process.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pyarrow as pa
 
-from causalcast.audit.mapping.guess.proposal import as_toml
+from causalcast.audit.mapping.file import LogMapping
+from causalcast.audit.mapping.guess.proposal import MappingGuess, as_toml
 from causalcast.audit.queues import checks, reading
 from causalcast.audit.queues.database import duck_database
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.mapping.guess.proposal import MappingGuess
-    from causalcast.audit.reading.formats import File
+from causalcast.audit.reading.formats import File
 
 MOST_BYTES: Final = 512 * 2**20
 """The most text of logs that is read for its groups. The events of all lines are then in memory."""

@@ -12,18 +12,12 @@ such as that of a scheduler, and not of the worker's own.
 Celery tasks are no sign of a hang if no task of their name has run, because they may be waiting for an ETA.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
-from typing import TYPE_CHECKING, Any, Final
-
-from causalcast.audit.queues.checks import MICROS
+from causalcast.audit.queues.checks import MICROS, CheckTerms
+from causalcast.audit.queues.database import SqlDatabase
 from causalcast.audit.queues.edges import BLIND, SLOWDOWN, LogDoubt, Period, exceeds_the_lags
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast.audit.queues.checks import CheckTerms
-    from causalcast.audit.queues.database import SqlDatabase
 
 LONGEST_PAUSE: Final = 60 * MICROS
 """How long a group may finish nothing whatever its lags are, without a grace. In short logs it is the share `BLIND`."""

@@ -24,24 +24,19 @@ The broker contradicts the logs if a partition ends before their offsets, a hand
 group has no commit, or its commit lies behind what was handled 30 s before they end.
 """
 
-from __future__ import annotations
-
 import time
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.queues.broker import BROKER_SECONDS, connected
 from causalcast.audit.queues.checks import MICROS
 from causalcast.audit.queues.reading import ROWS
 from causalcast.audit.report.words import count, plural
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.audit.kafka import KafkaTopic
 
 RANGE_OFFSETS: Final = 200_000
 """The offsets of one partition that a task reads at once."""

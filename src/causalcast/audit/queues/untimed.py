@@ -5,20 +5,15 @@ undecided, since the consumer's log may begin late and end early. A message that
 its own consumer has handled another one in a later line.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from causalcast.audit.queues.checks import NEVER
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.queues.database import SqlDatabase
+from causalcast.audit.queues.database import SqlDatabase
 
 _SLICES: Final = 500
 """The most slices of one file's lines. They bound the driver's table `stretches`."""

@@ -4,8 +4,6 @@ A compressed tar allows no reading at an offset. So an archive is unpacked once 
 and its members are ranges of that file. No name within an archive is ever used as a path on the disk.
 """
 
-from __future__ import annotations
-
 import bz2
 import contextlib
 import gzip
@@ -17,15 +15,13 @@ import tarfile
 import tempfile
 import zipfile
 import zlib
+from collections.abc import Callable, Iterator
 from compression import zstd
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import IO, Any, Final, NamedTuple, cast
 
 import pyarrow as pa
 
 from causalcast.trace.compression import compression_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 MAX_UNPACKED_BYTES: Final = 8 * 2**30
 """The most bytes of all files in one archive."""

@@ -3,13 +3,12 @@
 The standard library's parser is used, not Arrow's: it knows the line of each row, and takes rows of unequal length.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import itertools
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,9 +17,6 @@ from causalcast.audit.reading.tables import Chunk, Reject, from_records, known_c
 from causalcast.audit.reading.text import lines_of
 from causalcast.audit.reading.values import NAMES, NULL_WORDS, REQUIRED, FileRefused, any_true, field_named, shown
 from causalcast.trace.schema import EVENTS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
 
 MOST_TITLE_LINES: Final = 50
 """Lines within which the header is looked for."""

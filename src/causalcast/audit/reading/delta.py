@@ -6,11 +6,10 @@ A library could not use Spark's Hadoop connectors, so the log is replayed here. 
 catalog knows which version is current.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import unquote
 
 import msgspec
@@ -19,9 +18,6 @@ import pyarrow.parquet as pq
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import storage
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 LOG: Final = "_delta_log"
 THROUGH_SPARK: Final = "load the table in Spark and give its DataFrame to audit_in_session, or export it to Parquet"

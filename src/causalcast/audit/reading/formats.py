@@ -1,11 +1,10 @@
 """Tells the format of a file. A file's name decides whether it is read, and its first bytes decide how."""
 
-from __future__ import annotations
-
 import contextlib
 import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 from urllib.parse import unquote
 
 import msgspec
@@ -20,9 +19,6 @@ from causalcast.audit.reading.text import as_utf8, blocks
 from causalcast.audit.reading.values import REQUIRED, FileRefused, Unfit, field_named
 from causalcast.support.decoding import is_plain, is_utf8
 from causalcast.trace.compression import compression_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 Form: TypeAlias = Literal["lines", "document", "csv", "parquet", "archive", "responses"]
 

@@ -3,23 +3,18 @@
 Only the driver can call Java. `spark_rows` brings large inputs to the executors.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import tempfile
-from typing import IO, TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import IO, Any
 
 from py4j.protocol import Py4JJavaError  # type: ignore[import-untyped]
 from pyarrow import fs
 from pyspark.errors import PySparkException
+from pyspark.sql import SparkSession
 
 from causalcast.spark import internals
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from pyspark.sql import SparkSession
 
 
 def connector(session: SparkSession, scheme: str, authority: str) -> Connector | None:

@@ -4,30 +4,25 @@ A regular block of lines goes to Arrow's parser. Any other block goes to Python'
 each fault.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import itertools
 import json
 import re
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.json as pj
+from numpy.typing import NDArray
 
 from causalcast.audit.reading.tables import Chunk, from_records, with_partition
 from causalcast.audit.reading.text import MAX_LINE, whole_lines
 from causalcast.audit.reading.values import NUMBERS, WORDS, FileRefused, Unfit
 from causalcast.support.decoding import escaped, without_mark
 from causalcast.trace.schema import SCHEMA_FIELD
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from numpy.typing import NDArray
 
 _TYPES: Final = {**dict.fromkeys(WORDS, pa.string()), **dict.fromkeys((*NUMBERS, SCHEMA_FIELD), pa.int64())}
 _USUAL: Final = pj.ParseOptions(explicit_schema=pa.schema(_TYPES), unexpected_field_behavior="ignore")

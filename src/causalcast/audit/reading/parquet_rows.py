@@ -1,25 +1,19 @@
 """Rows of Parquet files and of Arrow tables."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.reading.formats import File
 from causalcast.audit.reading.storage import is_remote, open_file
 from causalcast.audit.reading.tables import JSON_TYPE, Chunk, known_columns, with_partition
 from causalcast.audit.reading.text import blocks
 from causalcast.audit.reading.values import REQUIRED, WORDS, FileRefused
 from causalcast.trace.schema import SCHEMA_KEY, other_schema
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from causalcast.audit.reading.formats import File
-
 
 SMALL: Final = 4 * 2**20
 """The most bytes of a file that is fetched in one request, and is not split into spans."""

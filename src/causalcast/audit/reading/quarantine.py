@@ -1,18 +1,14 @@
 """The account of what was read: rows that were set aside, with file, line and reason, odd times and names."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from causalcast.audit.result import Quarantined
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 MAX_QUARANTINED: Final = 1000
 """The most unusable rows that are kept with their text. Their count is always exact."""

@@ -3,18 +3,18 @@
 It needs pyarrow only, so it runs alike in this process and on Spark's executors.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields, is_dataclass
 from hashlib import sha256
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import DELIVER, JOIN, RECEIVE, SEND, SUBSCRIBE
@@ -26,11 +26,6 @@ from causalcast.audit.reading.quarantine import MAX_QUARANTINED, MAX_TEXT, Facts
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.tables import Chunk, Reject
 from causalcast.trace.schema import GAP, VOID
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from numpy.typing import NDArray
 
 SPAN_BYTES: Final = 32 * 2**20
 """Bytes of JSON lines in one span, to the end of its last line."""

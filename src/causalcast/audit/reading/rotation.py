@@ -4,25 +4,19 @@ The rows of a trace carry their process and number, so the order of its files do
 stand in two of them count once. Some presets settle a line by its neighbours, which may stand in the next file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from causalcast.audit.reading.formats import LOG_NAME, head_of
+from causalcast.audit.reading.formats import LOG_NAME, File, head_of
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.text import as_utf8, blocks, whole_lines
 from causalcast.audit.reading.values import FileRefused, Unfit
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.reading.formats import File
 
 NEIGHBOURING_LINES: Final = 200
 """So many lines on each side of a rotation are read to settle the lines on the other side."""

@@ -10,29 +10,24 @@ remaining files give these results:
 * other files, backups, another audit's output, directories that begin with `.` or `_`: a note.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable, NoTraceFile
 from causalcast.audit.reading import rotation, storage
 from causalcast.audit.reading.archives import ARCHIVE_NAME
 from causalcast.audit.reading.formats import ENDINGS, LOG_ENDINGS, LOG_NAME, TRACE_NAME, File, Sniffed, sniff
+from causalcast.audit.reading.storage import ListedFile
 from causalcast.audit.reading.table_formats import SourceTables
 from causalcast.trace.importers.items import CLOCKS_FILE, REJECTED_FILE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-    from pathlib import Path
-
-    from causalcast.audit.reading.storage import ListedFile
 
 __all__ = ["WATCH_STATE", "File", "Inputs", "Unread", "find_inputs", "is_leftover", "refuse_changed"]
 

@@ -4,30 +4,24 @@ Spark fetches JSON lines and Parquet in parallel and hands lines and columns, un
 reads small inputs, and the formats that Spark would alter or cannot read.
 """
 
-from __future__ import annotations
-
 import itertools
 import posixpath
 import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
 import numpy as np
 import pyarrow as pa
+from pyspark.sql import SparkSession
 from pyspark.sql.pandas.types import from_arrow_schema
 
 from causalcast.audit.engine.base import FrameTasks, Numbered, Order
 from causalcast.audit.reading import reader, storage
 from causalcast.audit.reading.archives import MEMBER_PATH
+from causalcast.audit.reading.formats import File
 from causalcast.spark.session import compile_plans
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from pyspark.sql import SparkSession
-
-    from causalcast.audit.reading.formats import File
 
 BY_DRIVER: Final = 16 * 2**20
 """Bytes of input up to which the driver reads it all: starting Spark SQL takes longer."""

@@ -17,6 +17,7 @@ import re
 import shutil
 import stat
 import tempfile
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from fnmatch import fnmatchcase
 from functools import cache, lru_cache, partial
@@ -34,8 +35,6 @@ from causalcast.support import file_status
 from causalcast.support.whole_files import replacing
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from pyspark.sql import SparkSession
 
 Look: TypeAlias = tuple[int, int, int, int]

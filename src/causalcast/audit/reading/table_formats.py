@@ -3,18 +3,14 @@
 A table is recognised from any source in it too, such as one partition or the files of a shell's pattern.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.reading import delta, storage
 from causalcast.audit.reading.storage import ListedFile
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 DELTA: Final = "a Delta table"
 _SIGNS: Final = {

@@ -1,28 +1,21 @@
 """Applies the rules of `values` to whole columns, so that a table in any writer's types becomes the audit's table."""
 
-from __future__ import annotations
-
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
+from causalcast.audit.arrays import Bools
 from causalcast.audit.events import EVENT_CODES, EVICT, LAST_MESSAGE_EVENT
 from causalcast.audit.reading import values
 from causalcast.audit.reading.values import NAMES, NUMBERS, WORDS, FileRefused, Unfit
 from causalcast.trace.schema import SCHEMA_FIELD
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from numpy.typing import NDArray
-
-    Bools: TypeAlias = NDArray[np.bool_]
 
 PLAIN: Final = pa.schema(
     [*((name, pa.string()) for name in (*WORDS, "context")), *((name, pa.int64()) for name in NUMBERS)]

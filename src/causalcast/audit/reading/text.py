@@ -1,12 +1,11 @@
 """The bytes of a file as blocks of UTF-8, whatever its compression, encoding and line ends."""
 
-from __future__ import annotations
-
 import itertools
 import lzma
 import re
+from collections.abc import Generator, Iterable, Iterator
 from compression import zstd
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 import numpy as np
 import pyarrow as pa
@@ -15,9 +14,6 @@ from causalcast.audit.reading.archives import decompressed
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import FileRefused
 from causalcast.support import decoding
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
 
 BLOCK: Final = 2**20
 """Bytes that are parsed at once. One irregular line sends its block, and no more, to the slow parser."""

@@ -12,8 +12,6 @@ Spreadsheets and data frames change titles and types, so a trace may also have t
 * `context`: pairs, structs with `origin` and `counter`, or either as text.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import math
@@ -21,11 +19,11 @@ import re
 import reprlib
 import unicodedata
 import warnings
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -35,9 +33,6 @@ import pyarrow.compute as pc
 
 from causalcast.support.decoding import SAVE_AS_UTF8
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, SCHEMA_FIELD, other_schema
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 NAMES: Final = ("process", "origin", "topic", "peer")
 WORDS: Final = ("process", "event", "origin", "topic", "peer")

@@ -1,18 +1,13 @@
 """Line charts of a timeline, as SVG that needs nothing from outside."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import dataclass
 from html import escape
 from math import floor, log10
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.report.words import amount, elapsed
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.result import TimeSeries
+from causalcast.audit.result import TimeSeries
 
 _WIDTH: Final = 360
 _HEIGHT: Final = 150

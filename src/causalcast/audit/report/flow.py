@@ -1,20 +1,15 @@
 """The chart of a group: published against handled over clock times, its incidents, and below them each pod's life."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from html import escape
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.report.charts import nice
 from causalcast.audit.report.picture import shorten, visible
 from causalcast.audit.report.words import amount, clip, clock_time, count
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from causalcast.audit.result import GroupFlow, QueueScene
+from causalcast.audit.result import GroupFlow, QueueScene
 
 _WIDTH: Final = 1000
 _LEFT: Final = 150

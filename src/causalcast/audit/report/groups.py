@@ -1,14 +1,9 @@
 """Findings as the page shows them: kinds, in each its roots, in each root what it explains."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from causalcast.audit.report.words import MEANINGS
-
-if TYPE_CHECKING:
-    from causalcast.audit.result import AuditResult, Finding
+from causalcast.audit.result import AuditResult, Finding
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,10 @@ import base64
 import hashlib
 import json
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib.resources import files
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from markupsafe import Markup, escape
@@ -34,17 +36,21 @@ from causalcast.audit.report.words import (
     quantity,
     verdict,
 )
-from causalcast.audit.result import EXCUSES, MOST_LOST
+from causalcast.audit.result import (
+    EXCUSES,
+    MOST_LOST,
+    AuditResult,
+    Distribution,
+    Entitlement,
+    ProcessSummary,
+    QueueReport,
+    SpaceTime,
+)
 from causalcast.support.version import __version__
 from causalcast.support.whole_files import replacing
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
     from jinja2 import Environment
-
-    from causalcast.audit.result import AuditResult, Distribution, Entitlement, ProcessSummary, QueueReport, SpaceTime
 
 MAX_PAGE_BYTES: Final = 5_000_000
 """The largest size of a page. A page that would be larger shows less of everything, and says so."""

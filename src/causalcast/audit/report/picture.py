@@ -4,21 +4,17 @@ Processes are lines, time runs to the right, and an event stands after everythin
 offending message, its cause and the path between them carry a mark of their own, so colour is never the only clue.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from html import escape
 from itertools import pairwise
 from math import hypot
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rich.cells import cell_len, chop_cells
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.audit.result import PictureEvent, Role, SpaceTime
+from causalcast.audit.result import PictureEvent, Role, SpaceTime
 
 NEVER: Final = "never"
 """The event of a picture that stands for a delivery which never happened."""

@@ -1,29 +1,24 @@
 """The report on a queue. The terminal and the page take their words and numbers from the same functions."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rich.table import Table
 from rich.text import Text
 
 from causalcast.audit.report.charts import Chart, ChartLine
 from causalcast.audit.report.words import clip, count, plural, quantity, verdict
-from causalcast.audit.result import QueueFinding
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.audit.result import (
-        AuditResult,
-        Finding,
-        GroupTotals,
-        LoggedPeriod,
-        LogLine,
-        QueueReport,
-        QueueScene,
-    )
+from causalcast.audit.result import (
+    AuditResult,
+    Finding,
+    GroupTotals,
+    LoggedPeriod,
+    LogLine,
+    QueueFinding,
+    QueueReport,
+    QueueScene,
+)
 
 GROUPS_SHOWN: Final = 20
 FINDINGS_SHOWN: Final = 2

@@ -1,8 +1,6 @@
 """The short forms of a report, for a terminal."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rich.table import Table
 from rich.text import Text
@@ -10,10 +8,7 @@ from rich.text import Text
 from causalcast.audit.report.picture import draw_text, visible
 from causalcast.audit.report.queue import queue_finding_lines
 from causalcast.audit.report.words import clip, count, excuses, quantity, verdict
-from causalcast.audit.result import EXCUSES, QueueFinding
-
-if TYPE_CHECKING:
-    from causalcast.audit.result import AuditResult, Finding
+from causalcast.audit.result import EXCUSES, AuditResult, Finding, QueueFinding
 
 ENTITLEMENTS_SHOWN: Final = 10
 _STYLES: Final = {"pass": "bold green", "fail": "bold red"}

@@ -1,14 +1,10 @@
 """How the report words a result: numbers, quantities, kinds of findings, and text that comes from a trace."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.report.picture import visible
-
-if TYPE_CHECKING:
-    from causalcast.audit.result import AuditResult, Entitlement, FindingKind, GuessReport
+from causalcast.audit.result import AuditResult, Entitlement, FindingKind, GuessReport
 
 MAX_TEXT: Final = 400
 """Characters shown of a quarantined line or of another text that a trace decides."""

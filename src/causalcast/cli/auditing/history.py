@@ -1,22 +1,17 @@
 """`causalcast history`: judge what clients wrote and read."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 import typer
+from rich.console import Console
 
+from causalcast.audit.histories.result import HistoryResult
 from causalcast.cli.common.console import forget_stdout, stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_UNDECIDED, CommandError
 from causalcast.support.extras import require
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from causalcast.audit.histories.result import HistoryResult
 
 EXIT_VIOLATED: Final = 1
 FINDINGS_SHOWN: Final = 3

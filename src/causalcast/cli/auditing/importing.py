@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Iterator
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
@@ -16,8 +17,6 @@ from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import CommandError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from causalcast.trace.importers import Imported, Item
 
 EXIT_UNUSABLE: Final = 2

@@ -1,15 +1,11 @@
 """The outputs of a command quote its logs, so they are private if a log is."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
 import stat
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 
 def as_private_as[**P, T](argument: str) -> Callable[[Callable[P, T]], Callable[P, T]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import time
+from collections.abc import Iterator
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
+from rich.console import Console
 from rich.live import Live
 from rich.table import Table
 
@@ -40,10 +42,6 @@ from causalcast.support.extras import require
 from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from rich.console import Console
-
     from causalcast.audit.broadcasts.live.watcher import WatchProgress
     from causalcast.audit.watching import WatchResult
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import Counter
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.audit.engine.base import EngineName
 from causalcast.cli.auditing.audit import exit_status, print_result, showing_progress
 from causalcast.cli.common.console import stderr_console, stdout_console
 from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, EXIT_PASS, EXIT_VIOLATED, CommandError
@@ -18,9 +20,6 @@ from causalcast.support.extras import require
 from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.audit.engine.base import EngineName
     from causalcast.audit.mapping.file import LogMapping
     from causalcast.audit.queues.monitor.arrivals import Case
     from causalcast.audit.queues.monitor.watching import QueueWatcher

@@ -1,15 +1,10 @@
 """The options by which a server speaks TLS to its clients."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+import ssl
+from pathlib import Path
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.support.client_tls import renewing_context
-
-if TYPE_CHECKING:
-    import ssl
-    from pathlib import Path
 
 
 def client_context(certificate: Path | None, key: Path | None, authority: Path | None) -> ssl.SSLContext | None:

@@ -1,7 +1,5 @@
 """This module lets a sub-command end with a line and an exit status of its choice."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast.model import CausalcastError

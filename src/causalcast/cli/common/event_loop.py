@@ -1,7 +1,5 @@
 """The commands that serve for a long time run on uvloop where it is installed, which saves CPU time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

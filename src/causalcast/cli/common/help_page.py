@@ -4,24 +4,18 @@ Typer's own pages are tables, which cut long names on a narrow terminal and brea
 pasted. Here a line breaks only at a space, and a long example goes on after a backslash.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import shutil
 import textwrap
+from collections.abc import Iterable, Iterator
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from typer.core import TyperCommand, TyperGroup
 
-from causalcast.cli.common.help_layout import FORMS
+from causalcast.cli.common.help_layout import FORMS, Form
 from causalcast.cli.common.list_flags import accumulated, separator_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.cli.common.help_layout import Form
 
 MIN_WIDTH: Final = 50
 MAX_WIDTH: Final = 100

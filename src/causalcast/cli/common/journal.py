@@ -1,19 +1,15 @@
 """The journal of a server, which it keeps unless it is told not to."""
 
-from __future__ import annotations
-
 import contextlib
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 from urllib.parse import quote
 
 import typer
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.runtime.journal.database import JournalUnavailableError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 NoJournal = Annotated[
     bool, typer.Option("--no-journal", help="Keep no journal, so that a restart loses what only this server has.")

@@ -4,12 +4,8 @@ An option takes a list if its placeholder ends with its separator and three dots
 holds wherever `--help` shows a list, and a command gets one text, whether from flags, a variable or a file.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Any
 
 
 def separator_of(option: Any) -> str | None:

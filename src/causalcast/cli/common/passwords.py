@@ -1,15 +1,11 @@
 """This module takes passwords that were given as arguments out of error messages and out of the process's title."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from typing import Final
 
 HIDDEN: Final = "***"
 _PLACES: Final = re.compile(

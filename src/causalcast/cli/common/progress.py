@@ -1,17 +1,13 @@
 """This module shows progress on stderr: in one changing line on a terminal, and as a line now and then in a log."""
 
-from __future__ import annotations
-
 import contextlib
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from rich.text import Text
 
 from causalcast.cli.common.console import stderr_console
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 LINE_SECONDS: Final = 10.0
 """The pause between two lines where there is no terminal. Shorter work prints none."""

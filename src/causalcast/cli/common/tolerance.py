@@ -1,7 +1,5 @@
 """The option `--f`, which `node`, `simulate` and `explore` share."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """The two ways in which every command takes a node's control socket: as its last argument, or with `--control`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The options by which a command proves itself to a member's port."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

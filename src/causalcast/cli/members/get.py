@@ -1,7 +1,5 @@
 """This module is `causalcast get`: a follower that prints one value."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -1,17 +1,17 @@
 """The standard output of `causalcast node`: one JSON object for each event, and for each message that it sends."""
 
-from __future__ import annotations
-
 import base64
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from causalcast.daemon.pipes import LineWriter
 from causalcast.model import (
     Delivered,
+    Dot,
     Dropped,
+    Event,
     EvictedError,
     Held,
     Lost,
@@ -20,16 +20,14 @@ from causalcast.model import (
     Skipped,
     Stable,
     Subscribed,
+    Tag,
     Unsubscribed,
     Voided,
 )
 from causalcast.model.dot import message_id
+from causalcast.runtime import Group
 from causalcast.runtime.api.internals import GroupInternals
-
-if TYPE_CHECKING:
-    from causalcast.model import Dot, Event, Tag
-    from causalcast.runtime import Group
-    from causalcast.runtime.api.redelivery import Progress
+from causalcast.runtime.api.redelivery import Progress
 
 LAST_WORDS_SECONDS: Final = 2.0
 """How long a node that ends waits for the reader of its output."""

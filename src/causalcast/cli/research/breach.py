@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from pathlib import Path
 from typing import TYPE_CHECKING
+
+from rich.console import Console
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.research.spacetime import draw
 from causalcast.model.properties import NAMED, is_further, property_named
-from causalcast.protocols import PROPERTIES
+from causalcast.protocols import PROPERTIES, Stack
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-    from pathlib import Path
-
-    from rich.console import Console
-
-    from causalcast.protocols import Stack
     from causalcast.simulation.schedule import Schedule
     from causalcast.simulation.world.properties import TableSizes
 

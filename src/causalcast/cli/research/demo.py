@@ -1,7 +1,5 @@
 """`causalcast demo`: the five systems side by side, on real processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final
 

@@ -1,15 +1,10 @@
 """Warnings about a scenario's files, as the commands that simulate print them."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from causalcast.cli.common.console import stderr_console
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @contextlib.contextmanager

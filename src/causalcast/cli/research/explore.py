@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 import typer
+from rich.console import Console
 
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import EXIT_INCONCLUSIVE, CommandError
@@ -15,12 +16,9 @@ from causalcast.cli.common.progress import showing
 from causalcast.cli.common.tolerance import Tolerance, tolerating
 from causalcast.cli.research.breach import properties_of, save_schedule, show_schedule
 from causalcast.model.properties import CORE
-from causalcast.protocols import DEFAULT_STACK, stack
+from causalcast.protocols import DEFAULT_STACK, Stack, stack
 
 if TYPE_CHECKING:
-    from rich.console import Console
-
-    from causalcast.protocols import Stack
     from causalcast.simulation.explorer import Case, Outcome
     from causalcast.simulation.schedule import Schedule
 

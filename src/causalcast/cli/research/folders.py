@@ -1,7 +1,5 @@
 """The check of an option that names a folder of this machine."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 import time
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
 
@@ -27,8 +28,6 @@ from causalcast.support import file_status
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
     from causalcast.lab.experiment import Experiment
     from causalcast.lab.sockets.beside import Beside
     from causalcast.lab.steps import SweepOutcome

@@ -1,32 +1,25 @@
 """The tables in which `lab run` and `lab show` print results. Only these commands import this module."""
 
-from __future__ import annotations
-
 import itertools
+from collections.abc import Iterable, Mapping, Sequence
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from rich.table import Column, Table
 from rich.text import Text
 
 from causalcast.cli.common.console import stdout_console
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.histogram import reading_order
 from causalcast.lab.metrics import metrics_of
 from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.metrics.unsent import UNSENT_ROWS
 from causalcast.lab.reports.overview_table import RATIO, TextTable, readable, table_of
 from causalcast.lab.reports.page import number, span
-from causalcast.lab.sweeps.summary import MAIN_FIGURES
-from causalcast.lab.verdicts.engines import ENGINES
+from causalcast.lab.sweeps.summary import MAIN_FIGURES, Summary
+from causalcast.lab.verdicts.engines import ENGINES, AcrossEngines
 from causalcast.lab.verdicts.estimate import interval_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sweeps.summary import Summary
-    from causalcast.lab.verdicts.engines import AcrossEngines
-    from causalcast.lab.verdicts.overview import Overview
+from causalcast.lab.verdicts.overview import Overview
 
 DIFFERS: Final = "!"
 _FLUSH_LEFT: Final = frozenset({"protocol", "verdict", "metric", RATIO, ""})

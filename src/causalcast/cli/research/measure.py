@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -19,8 +20,6 @@ from causalcast.support.extras import require
 from causalcast.support.printable import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from causalcast.lab.measuring import Measurement
 
 OUT: Final = "build/measure"

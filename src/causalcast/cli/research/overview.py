@@ -1,21 +1,14 @@
 """The figures that `causalcast simulate` prints of any run: reach, latency, copies, and broadcasts before a join."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Iterator, Sequence
+from typing import ClassVar
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Probe
-from causalcast.model import Delivered, MembershipChanged
-from causalcast.simulation import NS_PER_MS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast.model import Event, ProcessId, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.simulation import Simulator
+from causalcast.model import Delivered, Event, MembershipChanged, ProcessId, Tag
+from causalcast.protocols import WireMessage
+from causalcast.simulation import NS_PER_MS, Simulator
 
 
 class RunOverview(Probe):

@@ -1,20 +1,15 @@
 """`causalcast simulate --replay`: one schedule, step by step."""
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from causalcast.cli.common.console import stdout_console
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.research.spacetime import draw
+from causalcast.simulation.schedule import Replay, Schedule
 from causalcast.support.decoding import read_text
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.simulation.schedule import Replay, Schedule
-    from causalcast.trace import JsonLinesWriter
+from causalcast.trace import JsonLinesWriter
 
 EXIT_VIOLATED: Final = 1
 EXIT_UNUSABLE: Final = 2

@@ -1,9 +1,8 @@
 """This module turns the options of `causalcast simulate` into its network, workload and faults."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
@@ -24,9 +23,6 @@ from causalcast.simulation import (
 from causalcast.simulation.model.foreign import CHURN_ADVICE, refuse_graph_formats
 from causalcast.simulation.model.measured import with_tables
 from causalcast.support.decoding import read_text
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _NO_FAULTS: Final = f". It is no JSON list of the simulator's faults. {CHURN_ADVICE}"
 

@@ -1,10 +1,12 @@
 """This module parses `causalcast explore --script`, which says what each process is told to do."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from causalcast.cli.common.errors import CommandError
+from causalcast.model import ProcessId
+from causalcast.protocols import Stack
+from causalcast.simulation.explorer.cells import Told
 from causalcast.simulation.world.steps import (
     Broadcast,
     CrashStep,
@@ -15,13 +17,6 @@ from causalcast.simulation.world.steps import (
     Trust,
     Unsubscribe,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Stack
-    from causalcast.simulation.explorer.cells import Told
 
 STEPS: Final = (
     "broadcast [TOPIC], join CONTACT, leave, crash, suspect PEER, trust PEER, subscribe [TOPIC], unsubscribe [TOPIC]"

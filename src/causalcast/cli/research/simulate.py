@@ -1,15 +1,14 @@
 """`causalcast simulate`: a stack in virtual time."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
 import math
 import os
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -23,14 +22,10 @@ from causalcast.cli.research.doubts import printing_warnings
 from causalcast.cli.research.replay import replay_file
 from causalcast.model import CausalcastError, ProtocolViolationError
 from causalcast.protocols import DEFAULT_STACK, stack
+from causalcast.simulation import Simulator
+from causalcast.simulation.check import Verdict
+from causalcast.simulation.simulator.scenario import Scenario
 from causalcast.trace import JsonLinesWriter
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.simulation import Simulator
-    from causalcast.simulation.check import Verdict
-    from causalcast.simulation.simulator.scenario import Scenario
 
 EXIT_VIOLATED = 1
 TRACE_FILE = "trace.jsonl"

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from rich.console import Console
+from rich.console import Console
 
-    from causalcast.audit.result import Role, SpaceTime
+from causalcast.audit.result import Role, SpaceTime
+
+if TYPE_CHECKING:
     from causalcast.simulation.schedule import Replay
     from causalcast.simulation.world.properties import Violation
     from causalcast.simulation.world.steps import MessageId

@@ -1,20 +1,15 @@
 """`causalcast stacks`: the registry as a table."""
 
-from __future__ import annotations
-
 import textwrap
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 import typer
 
-from causalcast.protocols import PROPERTIES, STACKS
+from causalcast.protocols import PROPERTIES, STACKS, Stack
 from causalcast.protocols import stack as stack_named
 from causalcast.protocols.capabilities import CAPABILITIES
 from causalcast.protocols.stacks import SOCKETS
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Stack
 
 
 class PublishedSystem(NamedTuple):

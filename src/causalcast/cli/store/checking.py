@@ -1,7 +1,5 @@
 """`causalcast check-store`: asks all sites of a store how they are."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import typer

@@ -1,7 +1,5 @@
 """This module carries out `causalcast store import` and `export`, and opens the files of `--restore`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

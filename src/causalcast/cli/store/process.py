@@ -11,10 +11,13 @@ import errno
 import gc
 import logging
 import os
+import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+import typer
 
 from causalcast.cli.common.errors import CommandError
 from causalcast.cli.common.event_loop import new_event_loop
@@ -25,10 +28,6 @@ from causalcast.store.config import Config
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    import ssl
-
-    import typer
-
     from causalcast.store.server.server import SiteServer
 
 logger = logging.getLogger("causalcast")

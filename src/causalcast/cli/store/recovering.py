@@ -1,7 +1,5 @@
 """`causalcast recover`: previews and applies all that a site has set aside when it resynchronized."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """The options by which a command reaches a running site as its client."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Final, TypeAlias
 from urllib.parse import quote

@@ -11,25 +11,17 @@ the pause, up to `MAX_IDLE_INTERVALS`. Otherwise the rounds would be most of an 
 A round makes about 6 n² deliveries among n members. So beyond `SMALL_GROUP` members the pause grows with n².
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import time
+from collections.abc import Callable, Collection
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.datatypes.comparing.comparison import STEP_S
-from causalcast.model import CausalcastError
-from causalcast.runtime import member_name
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from causalcast.datatypes.comparing.comparison import Comparison
-    from causalcast.model import Tag
-    from causalcast.runtime import Group
+from causalcast.datatypes.comparing.comparison import STEP_S, Comparison
+from causalcast.model import CausalcastError, Tag
+from causalcast.runtime import Group, member_name
 
 COMPARE_S: Final = 15.0
 """The default rest between two rounds. It is never shorter than the last round was, at full pace."""

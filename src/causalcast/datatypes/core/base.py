@@ -5,17 +5,13 @@ Each type's docstring gives its value as a function of the delivered operations 
 function still needs: `apply` drops what has become redundant, `settle` drops timestamps (Younes 2023, section 9.2).
 """
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from collections.abc import Sized
+from typing import Any, ClassVar, Self
 
 import msgspec
 
-if TYPE_CHECKING:
-    from collections.abc import Sized
-
-    from causalcast.datatypes.core.timeline import Context
+from causalcast.datatypes.core.timeline import Context
 
 VERSION = 2
 """The format in which batches and states are written. Format 1, which is read too, lacks dates, UUIDs and decimals,

@@ -10,20 +10,16 @@ On a Python whose instructions it does not understand, the check is off, and one
 `popitem` and `setdefault` on such a copy only warn, since the caller may want just their result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import sys
 import warnings
 from functools import cache, lru_cache, reduce
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Literal
+from types import CodeType
+from typing import Any, Literal
 
 from causalcast.datatypes.core.errors import CopyError
-
-if TYPE_CHECKING:
-    from types import CodeType
 
 REMEMBERED_PLACES = 4096
 

@@ -1,21 +1,15 @@
 """The options of a replica, for type checkers and editors, and the checks of those that are not the group's."""
 
-from __future__ import annotations
-
 import inspect
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypedDict
+import os
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, Literal, TypeAlias, TypedDict
 
 from causalcast.datatypes.core.values import checked_integer, checked_number, refusal
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.protocols import Stack
-    from causalcast.runtime import Durability, Tls
-    from causalcast.runtime.transport.compression import Compression
-    from causalcast.trace import TraceSink
-
+from causalcast.protocols import Stack
+from causalcast.runtime import Durability, Tls
+from causalcast.runtime.transport.compression import Compression
+from causalcast.trace import TraceSink
 
 Followers: TypeAlias = Literal["read", "write"] | None
 """What a member lets followers do."""

@@ -3,21 +3,13 @@
 Handles know the document only as a `DocumentPort`. So the types depend on nothing that stores or sends them.
 """
 
-from __future__ import annotations
-
 import reprlib
-from collections.abc import Sized
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from collections.abc import Callable, Sized
+from contextlib import AbstractContextManager, suppress
+from typing import Any, Protocol, TypeAlias
 
 from causalcast.datatypes.core.base import DataType
-from causalcast.model import CausalcastError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from contextlib import AbstractContextManager
-
-    from causalcast.model import ProcessId
+from causalcast.model import CausalcastError, ProcessId
 
 Path: TypeAlias = tuple[str, ...]
 """The keys from the root map down to a value. A key is the type's code followed by the name."""

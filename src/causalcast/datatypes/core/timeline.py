@@ -14,21 +14,16 @@ An author's increments within an epoch are one running sum, and all members agre
 author is evicted. To complete the three rounds, each member of an idle group sends up to three empty batches.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Self, TypeAlias
+from typing import Self, TypeAlias
 
 import msgspec
 
 from causalcast.datatypes.core.errors import FormatError, TokenError
-from causalcast.model import ProcessId, RawDot
-
-if TYPE_CHECKING:
-    from causalcast.model import Tag
+from causalcast.model import ProcessId, RawDot, Tag
 
 Timestamp: TypeAlias = bytes
 """The mark of a batch on an unsettled operation: clock (7 bytes), counter (6), epoch (5), origin, optional label.

@@ -1,22 +1,18 @@
 """This module checks and packs what users pass in. It runs at the author, so that applying cannot fail elsewhere."""
 
-from __future__ import annotations
-
 import math
 import reprlib
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
 import msgspec
 
 from causalcast.datatypes.core.errors import InvalidValueError
 from causalcast.support.containers import plain_containers
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 MAX_DEPTH = 64
 """Levels of maps within maps, and of lists and dicts within one value."""

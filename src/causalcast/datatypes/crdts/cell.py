@@ -1,25 +1,19 @@
 """The cell: a number or a string that can be assigned, added to and patched."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
+from collections.abc import Callable
 from functools import reduce
 from itertools import groupby, takewhile
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from typing import Any, ClassVar, Self
 
 import msgspec
 
 from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode
 from causalcast.datatypes.core.shared import Shared
-from causalcast.datatypes.core.timeline import Timestamp, dot_of, epoch_of, series_of
+from causalcast.datatypes.core.timeline import Context, Timestamp, dot_of, epoch_of, series_of
 from causalcast.datatypes.core.values import checked_integer, checked_number, checked_text, refusal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.core.timeline import Context
 
 ASSIGN, PATCH = range(2)
 MAX_OFFSET = 1 << 24

@@ -1,13 +1,9 @@
 """The elements of a sequence, kept in chunks and found by index or by identifier in O(log chunks)."""
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
+from collections.abc import Iterator
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from typing import Any
 
 FANOUT = 24
 """The most children of a node of the B-tree."""

@@ -1,17 +1,12 @@
 """A table of replicated values by key: the common part of maps and sorted sets."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from collections.abc import Iterable, Iterator
+from typing import Any, ClassVar, Self
 
 import msgspec
 
 from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode, is_sparse
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.datatypes.core.timeline import Context
+from causalcast.datatypes.core.timeline import Context
 
 PACKED_BYTES = 4096
 """A larger container stays unpacked, however few its entries."""

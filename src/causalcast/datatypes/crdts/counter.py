@@ -1,7 +1,5 @@
 """The counter with reset."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Self
 
 from causalcast.datatypes.core.shared import Shared

@@ -9,21 +9,15 @@ outlasts the deadline under which it was made, a third field counts the incremen
 A read takes the windows that have ended off the counter.
 """
 
-from __future__ import annotations
-
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, Never
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final, Never
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import described
 from causalcast.datatypes.core.values import checked_number, checked_text, refusal
 from causalcast.datatypes.crdts.counter import Counter
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.datatypes.crdts.map import SharedMap
-    from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
+from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.crdts.sorted_set import SharedSortedSet
 
 SWEEP_S: Final = 1.0
 """The mean time between two looks for expired entries, times the number of members that look."""

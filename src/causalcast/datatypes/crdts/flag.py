@@ -1,7 +1,5 @@
 """Flags: sets of one possible element."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from causalcast.datatypes.core.shared import Shared

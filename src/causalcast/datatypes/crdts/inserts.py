@@ -1,7 +1,5 @@
 """The unsettled inserts of a sequence, which order concurrent ones."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import TypeAlias
 

@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_right
-from collections.abc import MutableSequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence
 from dataclasses import dataclass, field
 from operator import itemgetter
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeGuard
 
 import msgspec
 
+from causalcast.datatypes import crdts  # for annotations, which a direct import would make cyclic
 from causalcast.datatypes.core.base import DataType, encode
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.errors import DeletedItemError, WrongTypeError
-from causalcast.datatypes.core.timeline import MAX_EPOCH
+from causalcast.datatypes.core.shared import Path
+from causalcast.datatypes.core.timeline import MAX_EPOCH, Context
 from causalcast.datatypes.core.values import EXTENDED, MAX_DEPTH, checked_text, pack, refusal, unpack
 from causalcast.datatypes.crdts.sequence import (
     Identifier,
@@ -34,12 +37,7 @@ from causalcast.datatypes.crdts.sequence import (
 from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
-    from types import ModuleType
-
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.crdts.map import Map, SharedMap
+    from causalcast.datatypes.crdts.map import Map
 
 NESTED = EXTENDED * 2
 """The first bytes of an item that is a map or a text. Its key follows: the type's code and the item's position."""
@@ -423,14 +421,14 @@ class SharedSequence(SharedElements):
         state = self._sequence()
         return state.index_of(state.element_of(element_at(position)))
 
-    def insert_map(self, index: int, values: Mapping[str, object] | None = None) -> SharedMap:
+    def insert_map(self, index: int, values: Mapping[str, object] | None = None) -> crdts.map.SharedMap:
         """Insert a map before `index`, with `values` as registers, and return its handle."""
         with self._document.batch():
-            item: SharedMap = _maps().SharedMap(self._document, self._nest(index, _MAP))
+            item: crdts.map.SharedMap = _maps().SharedMap(self._document, self._nest(index, _MAP))
             item.update(values or {})
         return item
 
-    def append_map(self, values: Mapping[str, object] | None = None) -> SharedMap:
+    def append_map(self, values: Mapping[str, object] | None = None) -> crdts.map.SharedMap:
         """Insert a map at the end, and return its handle."""
         return self.insert_map(len(self), values)
 
@@ -446,9 +444,9 @@ class SharedSequence(SharedElements):
         """Insert a text at the end, and return its handle."""
         return self.insert_text(len(self), text)
 
-    def map(self, item: int | str) -> SharedMap:
+    def map(self, item: int | str) -> crdts.map.SharedMap:
         """Return the handle of an item that is a map. It follows the item; once that is deleted, writes raise."""
-        handle: SharedMap = _maps().SharedMap(self._document, self._nested(item, _MAP, "map"))
+        handle: crdts.map.SharedMap = _maps().SharedMap(self._document, self._nested(item, _MAP, "map"))
         return handle
 
     def text(self, item: int | str, *, utf16: bool = False) -> SharedText:

@@ -4,15 +4,15 @@ A map's field is identified by its name and its type. If the later of two concur
 type's writes would be dropped silently, and a stored value would depend on when it became stable.
 """
 
-from __future__ import annotations
-
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from typing import Any, ClassVar, Self
 
+from causalcast.datatypes.core.base import DataType
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.errors import WrongTypeError
-from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.shared import Path, Shared
+from causalcast.datatypes.core.timeline import Context
 from causalcast.datatypes.core.values import MAX_DEPTH, checked_text, refusal
 from causalcast.datatypes.crdts.cell import Cell, SharedCell
 from causalcast.datatypes.crdts.container import PACKED_BYTES, Container
@@ -25,13 +25,6 @@ from causalcast.datatypes.crdts.sequence import Text
 from causalcast.datatypes.crdts.sets import AddWinsSet, GrowOnlySet, RemoveWinsSet, SharedGrowOnlySet, SharedSet
 from causalcast.datatypes.crdts.sorted_set import ScoredSet, SharedSortedSet
 from causalcast.datatypes.crdts.text import SharedText, SharedUtf16Text
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.datatypes.core.base import DataType
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.core.timeline import Context
 
 
 class Map(Container):

@@ -1,13 +1,8 @@
 """This module finds the last name of a large map, so that `popitem` does not sort all names at each call."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
 from sortedcontainers import SortedSet
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 INDEXED_NAMES = 64
 """A map with more names gets an index at its first `popitem`."""

@@ -5,18 +5,14 @@ identifiers, which mean the same characters in the text as it is now.
 `documents.versions` finds the outline of a version.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Annotated, Literal, Self, TypeAlias
+from typing import Annotated, Literal, Self, TypeAlias
 
 import msgspec
 
 from causalcast.datatypes.core.errors import HistoryError
 from causalcast.datatypes.core.values import checked_integer, refusal
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span
+from causalcast.datatypes.crdts.sequence import Identifier, Sequence, Span
 
 MAX_VERSION_CHARACTERS = 1 << 20
 """The greatest length of the text that stands for a version."""

@@ -4,22 +4,17 @@ A default is an assignment with a timestamp from 1970. The writes of a batch sha
 a batch is assigned again by a second message.
 """
 
-from __future__ import annotations
-
 from bisect import insort
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import msgspec
 
 from causalcast.datatypes.core.base import DataType
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
-from causalcast.datatypes.core.timeline import Timestamp, epoch_of
+from causalcast.datatypes.core.timeline import Context, Timestamp, epoch_of
 from causalcast.datatypes.core.values import pack, unpack
 from causalcast.datatypes.crdts.cell import Cell
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.timeline import Context
 
 _ADVICE = "keep the copy in a variable, change it, and pass it to set()"
 

@@ -5,28 +5,22 @@ whether it is typed forward or backward. The later sibling is nearer to the pare
 concurrent inserts. Stable text is therefore a flat list of chunks, without tree paths or tombstones.
 """
 
-from __future__ import annotations
-
 import operator
 from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self, TypeAlias
+from typing import Any, ClassVar, NamedTuple, Self, TypeAlias
 
 import msgspec
 
 from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, encode
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
-from causalcast.datatypes.core.timeline import MAX_EPOCH, Timestamp, epoch_of
+from causalcast.datatypes.core.timeline import MAX_EPOCH, Context, Timestamp, epoch_of
 from causalcast.datatypes.core.values import refusal
 from causalcast.datatypes.crdts.chunks import PAGE, ChunkTree, ElementChunk
 from causalcast.datatypes.crdts.inserts import Insert, Inserts
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.datatypes.core.timeline import Context
 
 Identifier: TypeAlias = tuple[str, int]
 """An element's author, and its number there."""

@@ -1,11 +1,9 @@
 """Sets: add-wins, remove-wins and grow-only (Younes 2023, sections 3.4.2 and 9.2)."""
 
-from __future__ import annotations
-
-from collections.abc import MutableSet, Set
+from collections.abc import Iterable, Iterator, MutableSet, Set
 from datetime import date
 from itertools import chain
-from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias
+from typing import Any, ClassVar, Self, TypeAlias
 from uuid import UUID
 
 import msgspec
@@ -13,14 +11,8 @@ import msgspec
 from causalcast.datatypes.core.base import PACKED_ENTRIES, DataType, is_sparse
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
-from causalcast.datatypes.core.timeline import Timestamp, epoch_of
-from causalcast.datatypes.core.values import checked_element, plain_element
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.core.values import Element
+from causalcast.datatypes.core.timeline import Context, Timestamp, epoch_of
+from causalcast.datatypes.core.values import Element, checked_element, plain_element
 
 Timestamps: TypeAlias = dict[Any, Timestamp | tuple[Timestamp, ...]]
 """For each element the timestamps of concurrent operations. The usual single timestamp has no tuple around it."""

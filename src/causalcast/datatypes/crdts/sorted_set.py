@@ -1,23 +1,18 @@
 """The sorted set: members ordered by their scores."""
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Any, ClassVar
+from collections.abc import Iterator
+from typing import Any, ClassVar
 
 import msgspec
 from sortedcontainers import SortedList
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import Shared
+from causalcast.datatypes.core.timeline import Context
 from causalcast.datatypes.core.values import checked_number, checked_text
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
 from causalcast.datatypes.crdts.container import Container
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.datatypes.core.timeline import Context
 
 
 class ScoredSet(Container):

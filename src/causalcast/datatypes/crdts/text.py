@@ -1,21 +1,14 @@
 """This module has the handles of a text, with positions, versions and UTF-16 for editors."""
 
-from __future__ import annotations
-
 import operator
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from collections.abc import Iterable
+from typing import Any, Protocol, Self
 
 from causalcast.datatypes.core.errors import BatchError
-from causalcast.datatypes.core.shared import DocumentPort
+from causalcast.datatypes.core.shared import DocumentPort, Path
 from causalcast.datatypes.core.values import checked_integer, checked_text, refusal
 from causalcast.datatypes.crdts.outline import Outline
-from causalcast.datatypes.crdts.sequence import Edit, SharedElements, element_at, position_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.crdts.sequence import Identifier, Sequence
+from causalcast.datatypes.crdts.sequence import Edit, Identifier, Sequence, SharedElements, element_at, position_of
 
 _START = ":0"
 _END = ":1"

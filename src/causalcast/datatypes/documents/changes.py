@@ -1,24 +1,18 @@
 """This module tells the application what a batch has changed, and selects the part that a listener wants."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable
+from typing import Any, Final
 
 import msgspec
 
-from causalcast.datatypes.core.shared import Shared, names
+from causalcast.datatypes.core.base import DataType
+from causalcast.datatypes.core.shared import Path, Shared, names
 from causalcast.datatypes.core.values import checked_text
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.sequence import Edit, Sequence, Text
 from causalcast.datatypes.crdts.text import in_utf16
 from causalcast.model import Dot
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.datatypes.core.base import DataType
-    from causalcast.datatypes.core.shared import Path
 
 _ABSENT: Final = object()
 

@@ -7,37 +7,29 @@ tag must cover exactly what the operation saw. So anything else that reaches the
 undoes the batch first.
 """
 
-from __future__ import annotations
-
 import warnings
+from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Protocol, TypeVarTuple
+from typing import Any, Protocol, TypeVarTuple
 
 from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import DocumentDigests
+from causalcast.datatypes.core.base import DataType
 from causalcast.datatypes.core.batch import MULTICAST, Batch, parse
 from causalcast.datatypes.core.errors import BatchError, FormatError, VersionError
-from causalcast.datatypes.core.timeline import FUTURE_US
+from causalcast.datatypes.core.shared import Path
+from causalcast.datatypes.core.timeline import FUTURE_US, Context
 from causalcast.datatypes.crdts.map import TYPES, Map
-from causalcast.datatypes.documents.changes import ChangeRecorder
+from causalcast.datatypes.documents.changes import Change, ChangeRecorder
 from causalcast.datatypes.documents.empty_batches import EmptyBatches
 from causalcast.datatypes.documents.former import FormerMembers
 from causalcast.datatypes.documents.holdings import RESERVES, HeldNames
 from causalcast.datatypes.documents.storage import DocumentStorage, top_keys
 from causalcast.datatypes.documents.undo import Undo
 from causalcast.datatypes.documents.versions import Versions
-from causalcast.model import CausalcastError, Dot
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, MutableMapping
-
-    from causalcast.datatypes.core.base import DataType
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.documents.changes import Change
-    from causalcast.model import ProcessId, RawDot, Tag
+from causalcast.model import CausalcastError, Dot, ProcessId, RawDot, Tag
 
 SETTLED_AT_ONCE = 400
 """The most values that one call of `maintain` settles."""

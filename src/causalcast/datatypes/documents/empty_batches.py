@@ -1,7 +1,5 @@
 """This module remembers which recent batches were empty, so that a status can count writes instead of messages."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final
 

@@ -13,33 +13,25 @@ A group that is restored from a backup uses numbers twice. So wherever the strea
 the follower, the two also compare the clock of that origin's last write.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, NoReturn, cast
+from typing import Any, Final, Literal, NamedTuple, NoReturn, cast
 
 from msgspec.structs import asdict, replace
 
 from causalcast.datatypes.core.batch import Batch, FollowerBatch, parse
 from causalcast.datatypes.core.errors import FormatError, UnsupportedByFollowerError
+from causalcast.datatypes.core.shared import Path
 from causalcast.datatypes.core.timeline import context_of
 from causalcast.datatypes.crdts.items import ItemSequence
 from causalcast.datatypes.crdts.map import TYPES
 from causalcast.datatypes.crdts.sequence import Sequence
-from causalcast.datatypes.documents.document import Document
+from causalcast.datatypes.documents.document import Document, DocumentHost, _Draft
 from causalcast.datatypes.documents.empty_batches import EmptyBatches
-from causalcast.datatypes.documents.storage import top_keys
-from causalcast.datatypes.documents.stream import FORGOTTEN
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.documents.document import DocumentHost, _Draft
-    from causalcast.datatypes.documents.storage import LogRecord
-    from causalcast.datatypes.documents.stream import LogRecords, StreamOffer, StreamPosition
-    from causalcast.datatypes.documents.versions import Versions
+from causalcast.datatypes.documents.storage import LogRecord, top_keys
+from causalcast.datatypes.documents.stream import FORGOTTEN, LogRecords, StreamOffer, StreamPosition
+from causalcast.datatypes.documents.versions import Versions
 
 ORIGIN: Final = "(follower)"
 """The origin of a follower's batches, until a member makes them its own. No member can have this name."""

@@ -8,18 +8,13 @@ That reasoning fails for an evicted member, whose last batches may be lost: its 
 of a member that was not seen to leave stays for a day. Source: ours.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterable
+from typing import Final
 
 from causalcast.datatypes.core.timeline import TOKEN_EPOCHS
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from causalcast.datatypes.documents.holdings import HeldNames
-    from causalcast.datatypes.documents.storage import DocumentStorage
-    from causalcast.model import ProcessId
+from causalcast.datatypes.documents.holdings import HeldNames
+from causalcast.datatypes.documents.storage import DocumentStorage
+from causalcast.model import ProcessId
 
 EVICTED_KEPT_S: Final = 24 * 3600.0
 """How long the count of an evicted member stays, counted from this process's start at the earliest."""

@@ -8,9 +8,8 @@ One timeline orders all. A member counts the multicasts that it does not get as 
 them too. No multicast ends an epoch, since the members that do not get it could not follow. Source: ours.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, MutableMapping
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,9 +19,6 @@ from causalcast.datatypes.core.batch import Batch
 from causalcast.datatypes.core.errors import BatchError, NotHeldError
 from causalcast.datatypes.crdts.map import TYPES
 from causalcast.datatypes.documents.storage import DocumentStorage, top_keys
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, MutableMapping
 
 RESERVES = b"\xc1N"
 """The beginning of the note that reserves a name."""

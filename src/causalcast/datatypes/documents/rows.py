@@ -1,18 +1,12 @@
 """This module keeps the rows of a checkpoint: their checksum, their length, and the layers of maps in pieces."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import MutableMapping
+from typing import NamedTuple
 
 from zlib_ng.zlib_ng import crc32
 
 from causalcast.datatypes.core.base import encode
-from causalcast.datatypes.crdts.pieces import PiecedMap, merged
-
-if TYPE_CHECKING:
-    from collections.abc import MutableMapping
-
-    from causalcast.datatypes.crdts.pieces import PieceLayer
+from causalcast.datatypes.crdts.pieces import PiecedMap, PieceLayer, merged
 
 MAX_ROW_BYTES = 1 << 26
 """Part of the format. The rows of a group's state are bounded, and a value is not."""

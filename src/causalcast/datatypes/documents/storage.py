@@ -26,26 +26,18 @@ joiner gets keep the old form, with its tags and its deleted content. Deleting a
 without that wait.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from causalcast.datatypes.core.base import VERSION, encode
-from causalcast.datatypes.core.batch import ANCHOR, MULTICAST, parse
+from causalcast.datatypes.core.batch import ANCHOR, MULTICAST, Batch, parse
 from causalcast.datatypes.core.errors import FormatError, HistoryError, VersionError
-from causalcast.datatypes.core.timeline import Context, Timeline, context_of
+from causalcast.datatypes.core.timeline import Context, Timeline, Token, context_of
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.pieces import PiecedMap
 from causalcast.datatypes.documents.rows import LARGE_BYTES, LAYER, CheckedRows, Layers, checksum_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, MutableMapping
-
-    from causalcast.datatypes.core.batch import Batch
-    from causalcast.datatypes.core.timeline import Token
 
 MIN_LOG_BYTES = 1 << 18
 """A busy replica writes no checkpoint for a shorter log; one at rest always rewrites so many bytes."""

@@ -10,16 +10,13 @@ bootstrapped with `peers=`, a replica can tell that only after it has received a
 writers, and waits until then.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.timeline import Token
-    from causalcast.datatypes.documents.storage import DocumentStorage
-    from causalcast.model import Tag
+from causalcast.datatypes.core.timeline import Token
+from causalcast.datatypes.documents.storage import DocumentStorage
+from causalcast.model import Tag
 
 TOKEN_CHARACTERS: Final = 2048
 """A longer token is shortened. A browser keeps 4,096 bytes of a cookie."""

@@ -1,14 +1,11 @@
 """This module takes back a batch that was not sent, at about the cost of applying it."""
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.base import DataType
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.core.base import DataType
+from causalcast.datatypes.core.shared import Path
+from causalcast.datatypes.core.timeline import Context
+from causalcast.datatypes.crdts.map import Map
 
 _PLAIN = object()
 _TAGGED = object()

@@ -9,29 +9,23 @@ Tombstones would not do: they are dropped at stability, long before a slow brows
 would cost every text.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Callable
+from typing import Annotated, Any
 
 import msgspec
 
 from causalcast.datatypes.core.base import encode
 from causalcast.datatypes.core.errors import HistoryError, TokenError
-from causalcast.datatypes.core.shared import names
+from causalcast.datatypes.core.shared import Path, names
 from causalcast.datatypes.core.timeline import Token
+from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.outline import MAX_SPLICES, MAX_VERSION_CHARACTERS, Outline, Splice, too_far_ahead
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.crdts.map import Map
-    from causalcast.datatypes.crdts.sequence import Identifier, Sequence
-    from causalcast.datatypes.documents.storage import DocumentStorage
-    from causalcast.model import ProcessId
+from causalcast.datatypes.crdts.sequence import Identifier, Sequence
+from causalcast.datatypes.documents.storage import DocumentStorage
+from causalcast.model import ProcessId
 
 REMEMBERED_BYTES = 1 << 24
 """The most bytes of outlines that a member keeps. An outline takes some 20 bytes for each chunk of its text."""

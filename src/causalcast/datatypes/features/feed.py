@@ -1,20 +1,15 @@
 """This module hands a replica's changes to callbacks and asynchronous iterators."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
+from causalcast.datatypes.documents.changes import Change, ChangeSelection
 from causalcast.model import NoRoomError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.documents.changes import Change, ChangeSelection
 
 MAX_WAITING_CHANGES = 65_536
 """An iterator that is so far behind is ended: the replica never waits for a reader."""

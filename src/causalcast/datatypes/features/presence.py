@@ -6,10 +6,9 @@ of a process that stays out of reach, and asks for them when it is back. A membe
 identity begins with a note of all values, which replaces those of its last process.
 """
 
-from __future__ import annotations
-
-from collections.abc import MutableMapping
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+import asyncio
+from collections.abc import Callable, Iterator, MutableMapping
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -18,14 +17,8 @@ from causalcast.datatypes.core.options import require_plain
 from causalcast.datatypes.core.shared import described
 from causalcast.datatypes.core.values import checked_text, pack, refusal, unpack
 from causalcast.datatypes.features.feed import tell
-from causalcast.model import CausalcastError
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime import Group
+from causalcast.model import CausalcastError, ProcessId
+from causalcast.runtime import Group
 
 MARK: Final = b"\xc1P"
 """The first bytes of a note of presence. No note of a comparison begins with them."""

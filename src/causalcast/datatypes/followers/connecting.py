@@ -5,24 +5,17 @@ Failing that, it takes the best that it has seen: a current member before one th
 copy. So a member that has just restarted, and has no records, gives no copy while another member has them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
-from causalcast.datatypes.documents.stream import OFFER, Follow
-from causalcast.runtime.links.clients import FOLLOWERS, message_frame
+from causalcast.datatypes.documents.follower_document import FollowerDocument
+from causalcast.datatypes.documents.stream import OFFER, Follow, StreamOffer
+from causalcast.runtime.links.clients import FOLLOWERS, ClientDialler, ClientLink, message_frame
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import REFUSED, LinkError
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-
-    from causalcast.datatypes.documents.follower_document import FollowerDocument
-    from causalcast.datatypes.documents.stream import StreamOffer
-    from causalcast.runtime.links.clients import ClientDialler, ClientLink
 
 DIAL_S: Final = 3.0
 """How long a member may take to accept a connection and prove itself."""

@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from types import TracebackType
 from typing import TYPE_CHECKING, Final, NoReturn, Self, cast
 
 from causalcast.datatypes.core.errors import BatchError, UnsupportedByFollowerError
 from causalcast.datatypes.core.options import check_seconds
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.followers.host import FollowerHost
 from causalcast.datatypes.hosting.termination import GRACE_S, entering
 from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.replica_base import CurrentDocument, ReplicaBase
 from causalcast.model import CausalcastError
-from causalcast.runtime import member_name
+from causalcast.runtime import Tls, member_name
 from causalcast.runtime.api.opening import dialable
 from causalcast.runtime.transport.secret import check_secret
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import AsyncIterator, Sequence
-    from types import TracebackType
-
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.runtime import Tls
 
 RESUME_S: Final = 5.0
 """How long entering waits for a member if the follower has a copy already, as after a fork."""

@@ -4,20 +4,13 @@ The replica broadcasts an empty batch. What shows that a member has taken this b
 member had by then. So a replica has caught up with a member once that member is known to have the batch.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
-from causalcast.model import CausalcastError
+from causalcast.datatypes.hosting.host import GroupHost
+from causalcast.model import CausalcastError, Tag
 from causalcast.support.printable import logger_named
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.hosting.host import GroupHost
-    from causalcast.model import Tag
-
 
 _log = logger_named("causalcast.datatypes")
 

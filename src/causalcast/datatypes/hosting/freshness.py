@@ -4,23 +4,18 @@ A round probes one member of each other machine, waits for all that it has sent 
 that is applied. Machines vote as in `group_clock`. A round sends no batch, so an idle group stays idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random
 from collections import defaultdict
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from causalcast.datatypes.hosting.machines import voters_of
 from causalcast.model import CausalcastError
+from causalcast.runtime import Group
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.limits import SILENCE_S
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from causalcast.runtime import Group
 
 
 class Freshness:

@@ -14,18 +14,13 @@ later conflicts among the others are decided, except for a batch that also edits
 or float: that ranks after every write that its replica has seen.
 """
 
-from __future__ import annotations
-
 from statistics import median_low
-from typing import TYPE_CHECKING
 
 from causalcast.datatypes.hosting.machines import voters_of
+from causalcast.runtime import Group
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.limits import CLOCK_TOLERANCE_S
 from causalcast.support.printable import logger_named
-
-if TYPE_CHECKING:
-    from causalcast.runtime import Group
 
 _log = logger_named("causalcast.datatypes")
 

@@ -1,28 +1,22 @@
 """This module makes a replica begin and cease to hold a top-level name, which is a held topic of its group."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
+from causalcast.datatypes.comparing.comparer import Comparer
+from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.core.errors import InvalidValueError
 from causalcast.datatypes.core.values import checked_text, refusal
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.documents.holdings import RESERVES
-from causalcast.model import Dropped, Held, LastHolderError, Skipped, Voided
+from causalcast.datatypes.hosting.machines import Quorum
+from causalcast.model import Dropped, Event, Held, LastHolderError, Skipped, Tag, Voided
+from causalcast.runtime import Group
 from causalcast.runtime.limits import LINGER_S
 from causalcast.support.printable import logger_named
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.datatypes.comparing.comparer import Comparer
-    from causalcast.datatypes.comparing.comparison import Comparison
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.hosting.machines import Quorum
-    from causalcast.model import Event, Tag
-    from causalcast.runtime import Group
 
 MAX_NAME_BYTES: Final = 200
 """The greatest length of a name that can be held."""

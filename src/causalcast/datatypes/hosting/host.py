@@ -4,20 +4,21 @@ The host sends the document's batches, applies the group's messages and stabilit
 protocol, and runs the timers. `Replica` is the public face of a host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from causalcast.datatypes.comparing.comparer import Comparer
+from causalcast.datatypes.comparing.comparison import Comparison
 from causalcast.datatypes.comparing.digests import path_of
 from causalcast.datatypes.core.batch import ANCHOR
 from causalcast.datatypes.core.errors import FormatError, VersionError
+from causalcast.datatypes.core.options import Followers
 from causalcast.datatypes.core.shared import names
 from causalcast.datatypes.crdts.expiring import SWEEP_S, ExpiringMap
 from causalcast.datatypes.crdts.map import Map, SharedMap
@@ -37,30 +38,24 @@ from causalcast.model import (
     ApplyError,
     CausalcastError,
     Dropped,
+    Event,
     EvictedError,
     GroupClosedError,
     Held,
     Lost,
     MembershipChanged,
+    Message,
     NoRoomError,
     Skipped,
     Stable,
+    Tag,
     Voided,
 )
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.runtime.api.opening import open_member
-from causalcast.runtime.links.clients import FOLLOWERS
+from causalcast.runtime.links.clients import FOLLOWERS, ClientLink
 from causalcast.runtime.transport.frames import EARLY, REFUSED, LinkError
 from causalcast.support.printable import logger_named
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from causalcast.datatypes.comparing.comparison import Comparison
-    from causalcast.datatypes.core.options import Followers
-    from causalcast.model import Event, Message, Tag
-    from causalcast.runtime.links.clients import ClientLink
-
 
 MAINTENANCE_DELAY_S = 0.1
 """Values are settled this long after something has happened, which bounds the rate of scans and of empty batches."""

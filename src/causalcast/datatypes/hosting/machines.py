@@ -6,17 +6,11 @@ name without a final `-NUMBER`. A name needs no message.
 Addresses would not do, because containers share a folder under different addresses.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
-from typing import TYPE_CHECKING, NamedTuple
-
-from causalcast.runtime import member_name
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from causalcast.model import Tag
-    from causalcast.runtime import Group
+from causalcast.model import Tag
+from causalcast.runtime import Group, member_name
 
 
 def machine_of(identity: str) -> str:

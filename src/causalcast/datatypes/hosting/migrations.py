@@ -15,21 +15,15 @@ There is no schema. Moving a value is the only common change of a data model tha
 every other part of such a change is done by reading two names.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
+from causalcast.datatypes.documents.document import Document
+from causalcast.datatypes.hosting.holder import Holder
+from causalcast.model import Tag
+from causalcast.runtime import Group
 from causalcast.support.waiting import Backoff, poll_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.hosting.holder import Holder
-    from causalcast.model import Tag
-    from causalcast.runtime import Group
-
 
 CLAIM: Final = b"\xc1X"
 """The note of a claim."""

@@ -1,24 +1,16 @@
 """This module has what the host of a replica and the host of a follower have in common."""
 
-from __future__ import annotations
-
+import asyncio
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import suppress
 from threading import get_ident
-from typing import TYPE_CHECKING
 
-from causalcast.datatypes.crdts.expiring import VALUES
+from causalcast.datatypes.crdts.expiring import VALUES, ExpiringMap
 from causalcast.datatypes.documents.changes import Change
+from causalcast.datatypes.documents.document import Document
+from causalcast.datatypes.features.feed import ChangeFeed
 from causalcast.model import CausalcastError, Dot
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-    from causalcast.datatypes.crdts.expiring import ExpiringMap
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.features.feed import ChangeFeed
-
 
 _background: set[asyncio.Task[None]] = set()
 """The tasks of `write_later`. An event loop does not keep its tasks alive."""

@@ -3,17 +3,13 @@
 A removal takes only what this member has seen, so it never harms a record that somebody assigns anew meanwhile.
 """
 
-from __future__ import annotations
-
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.datatypes.core.batch import Batch
 from causalcast.datatypes.crdts.map import Map
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.records.marks import is_leftover
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.batch import Batch
-    from causalcast.datatypes.documents.document import Document
 
 CHECKED_AT_ONCE: Final = 200
 

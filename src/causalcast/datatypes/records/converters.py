@@ -4,33 +4,28 @@ A *converter* is a function of a `Loader`, a plain value and its path, which rai
 collections and unions, hands each model to the loader, and leaves all else to the library of the field's class.
 """
 
-from __future__ import annotations
-
 import sys
 import types
 import typing
 from collections import OrderedDict, abc, defaultdict, deque
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime
 from functools import cache, lru_cache, partial
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol, TypeAlias
+from typing import Annotated, Any, Final, Protocol
 
 import msgspec
 
 from causalcast.datatypes.records.models import (
     REFUSALS,
     REMEMBERED_MODELS,
+    RecordModel,
     is_pydantic_model,
     model_if_any,
     within,
 )
 from causalcast.datatypes.records.type_hints import without_metadata
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.records.models import RecordModel
 
 ITEM: Final = "/*"
 """The part of a path that stands for any item of a list."""
@@ -61,7 +56,7 @@ class Loader(Protocol):
         """Note what was stored for an instance, and is not in it."""
 
 
-Converter: TypeAlias = "Callable[[Loader, Any, str], Any]"
+type Converter = Callable[[Loader, Any, str], Any]
 
 
 @lru_cache(REMEMBERED_MODELS)

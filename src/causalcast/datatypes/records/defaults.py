@@ -6,14 +6,10 @@ fails for that. Until the mark arrives, other processes may draw their own. Then
 may not write keeps its own for as long as it runs.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from typing import Final
 
 STORED_AT_ONCE: Final = 50
 """The most records whose defaults are stored in one step of the background."""

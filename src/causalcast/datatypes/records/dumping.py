@@ -4,15 +4,13 @@
 asterisks for a secret. `StoredLayout` then gives them their stored names, and adds the fields that the class lacks.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -22,13 +20,11 @@ from causalcast.datatypes.records.models import (
     REFUSALS,
     FieldError,
     Kind,
+    RecordModel,
     is_pydantic_model,
     model_if_any,
     within,
 )
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.records.models import RecordModel
 
 _STORED_TYPES: Final = bytes, datetime, date, time, timedelta, UUID, Decimal
 _PLAIN: Final = frozenset({type(None), bool, int, float, str, *_STORED_TYPES})

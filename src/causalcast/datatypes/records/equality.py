@@ -4,24 +4,25 @@ It is stricter than `==` about classes and time zones, and takes NaN to equal Na
 a secret.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
 from causalcast.datatypes.records.marks import zone_of
-from causalcast.datatypes.records.models import ABSENT, REFUSALS, FieldError, declares_one_type, model_if_any, within
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.datatypes.records.models import RecordModel
+from causalcast.datatypes.records.models import (
+    ABSENT,
+    REFUSALS,
+    FieldError,
+    RecordModel,
+    declares_one_type,
+    model_if_any,
+    within,
+)
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes, date, datetime, time, timedelta, UUID, Decimal})
 _COLLECTIONS: Final = list, tuple, set, frozenset, deque

@@ -20,19 +20,15 @@ an assignment also notes its counters, sets and texts in the multi-value registe
 shows the winner's values, until the next edit stores them and removes the notes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from zoneinfo import ZoneInfo
 
 from causalcast.datatypes.crdts.map import Map
 from causalcast.datatypes.crdts.sets import AddWinsSet
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 MARKS: Final = "$"
 ASSIGNED: Final = "$assigned"

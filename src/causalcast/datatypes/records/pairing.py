@@ -5,8 +5,6 @@ numbered, as (11, open, 0) and (15, done, 1). Both lists have the same pairs of 
 identify a task, and only the number of one task has changed.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from typing import Any, TypeAlias
 

@@ -1,14 +1,11 @@
 """This module turns an old and a new string into edits of a text, which may itself have changed since."""
 
-from __future__ import annotations
-
 import re
 from difflib import SequenceMatcher
 from itertools import accumulate, pairwise
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from causalcast.datatypes.crdts.text import SharedText
+from causalcast.datatypes.crdts.text import SharedText
 
 COMPARED_PARTS: Final = 1000
 """Comparing costs the square of this at worst. A longer passage is compared by lines, and then replaced as a whole."""

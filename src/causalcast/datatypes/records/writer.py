@@ -5,22 +5,17 @@ remove the whole text, and a concurrent edit of that text would be all that stay
 the counter, set, text or map that a class wants: that begins with the register's whole value, and loses nothing of it.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.datatypes.core.values import checked_element, pack
 from causalcast.datatypes.crdts.counter import Counter
-from causalcast.datatypes.crdts.map import TYPES, Map
+from causalcast.datatypes.crdts.map import TYPES, Map, SharedMap
 from causalcast.datatypes.crdts.register import Register
 from causalcast.datatypes.crdts.sequence import Text
 from causalcast.datatypes.crdts.sets import AddWinsSet
 from causalcast.datatypes.records.marks import Note, elements, ordered
 from causalcast.datatypes.records.models import ABSENT, FieldError, Kind, within
 from causalcast.datatypes.records.text_changes import change_text
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.crdts.map import SharedMap
 
 _KINDS: Final = {
     Register.code: Kind.REGISTER,

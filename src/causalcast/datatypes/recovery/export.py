@@ -9,16 +9,15 @@ its path. What JSON cannot hold is an object with one key, such as `{"$date":"20
 file from one that was truncated.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime, time
 from decimal import Decimal
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias
 from uuid import UUID
 
 import msgspec
@@ -37,9 +36,6 @@ from causalcast.datatypes.crdts.text import SharedText
 from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.recovery.handles import HANDLES
 from causalcast.model import CausalcastError, PayloadTooLargeError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
 
 VERSION: Final = 1
 BATCH_BYTES: Final = 128 * 1024
@@ -77,7 +73,7 @@ _END: Final = b'{"end":true}'
 _Path: TypeAlias = tuple[str | int, ...]
 _Part: TypeAlias = tuple[str | int, str, Any]
 """The name or index of a part of a map or sequence, its type, and its handle or plain value."""
-_Write: TypeAlias = "tuple[Callable[[], object], Any]"
+type _Write = tuple[Callable[[], object], Any]
 """A call of a handle, and what it writes."""
 
 

@@ -1,14 +1,10 @@
 """This module finds the handle for a type that is known only by its title, as in a lost write or an export."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.datatypes.crdts.map import SharedMap
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 HANDLES: Final[dict[str, Callable[[SharedMap, str], Any]]] = {
     "map": SharedMap.map,

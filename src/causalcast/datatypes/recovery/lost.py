@@ -1,17 +1,16 @@
 """This module tells an application what a lost batch had written."""
 
-from __future__ import annotations
-
 import os
 import zlib
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
-from causalcast.datatypes.core.batch import parse
+from causalcast.datatypes.core.base import DataType
+from causalcast.datatypes.core.batch import Batch, parse
 from causalcast.datatypes.core.errors import FormatError
-from causalcast.datatypes.core.shared import names
+from causalcast.datatypes.core.shared import Path, names
 from causalcast.datatypes.core.timeline import seconds_of
 from causalcast.datatypes.core.values import plain_element, unpack
 from causalcast.datatypes.crdts.cell import ASSIGN, Cell
@@ -23,14 +22,8 @@ from causalcast.datatypes.crdts.register import MultiValueRegister, Register
 from causalcast.datatypes.crdts.sequence import Sequence, position_of
 from causalcast.datatypes.crdts.sorted_set import ScoredSet
 from causalcast.datatypes.recovery.export import as_json
-from causalcast.model import Dot
+from causalcast.model import Dot, Lost
 from causalcast.support.whole_files import PRIVATE
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.base import DataType
-    from causalcast.datatypes.core.batch import Batch
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.model import Lost
 
 
 class LostWrite(NamedTuple):

@@ -6,34 +6,26 @@ got another type. A lost batch is also discarded if it would remove a whole valu
 other members with it, or if it is a migration, which another member may have run meanwhile.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from causalcast.datatypes.core.batch import parse, parse_request
+from causalcast.datatypes.core.batch import Batch, FollowerBatch, parse, parse_request
 from causalcast.datatypes.core.errors import BatchError, NotHeldError
-from causalcast.datatypes.core.shared import names
+from causalcast.datatypes.core.shared import Path, names
 from causalcast.datatypes.crdts.counter import Counter
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.items import SharedSequence
 from causalcast.datatypes.crdts.map import TYPES, Map, SharedMap
 from causalcast.datatypes.crdts.register import Register
-from causalcast.datatypes.crdts.sequence import SharedElements, Text, element_at, position_of
+from causalcast.datatypes.crdts.sequence import Identifier, SharedElements, Text, element_at, position_of
 from causalcast.datatypes.crdts.text import SharedText
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.documents.follower_document import ORIGIN
 from causalcast.datatypes.documents.storage import top_keys
 from causalcast.datatypes.records.marks import Snapshot
 from causalcast.datatypes.recovery.handles import HANDLES
-from causalcast.datatypes.recovery.lost import lost_steps
+from causalcast.datatypes.recovery.lost import LostWrite, lost_steps
 from causalcast.model import CausalcastError
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.batch import Batch, FollowerBatch
-    from causalcast.datatypes.core.shared import Path
-    from causalcast.datatypes.crdts.sequence import Identifier
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.recovery.lost import LostWrite
 
 DELETED_AT_ONCE: Final = 2**20
 """The most elements that one edit of a follower deletes."""

@@ -1,20 +1,12 @@
 """The runner of a blocking follower. Each call runs as a batch, and waits for a member if it has written."""
 
-from __future__ import annotations
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
-
-from causalcast.datatypes.core.runner import blocking_batch
+from causalcast.datatypes.core.runner import Runner, blocking_batch
+from causalcast.datatypes.documents.follower_document import Request
+from causalcast.datatypes.followers.host import FollowerHost
 from causalcast.datatypes.followers.writes import unanswered
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-    from contextlib import AbstractContextManager
-
-    from causalcast.datatypes.core.runner import Runner
-    from causalcast.datatypes.documents.follower_document import Request
-    from causalcast.datatypes.followers.host import FollowerHost
 
 
 class FollowerRunner:

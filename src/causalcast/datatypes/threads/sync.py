@@ -6,39 +6,31 @@ stored. Only making a handle, which changes nothing, mostly stays in the caller'
 `replica.map("cart").counter("tea").increment()` changes threads once, and each error still comes from its own call.
 """
 
-from __future__ import annotations
-
 import inspect
-from collections.abc import Iterable, Iterator, Mapping, MappingView
+import os
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, MappingView
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import cache, partial, wraps
-from typing import TYPE_CHECKING, Any, Final, Self, cast
+from typing import Any, Final, Self, cast
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.options import check_seconds, require_plain
-from causalcast.datatypes.core.runner import blocking_batch
+from causalcast.datatypes.core.runner import Runner, blocking_batch
 from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.crdts.expiring import ExpiringMap
 from causalcast.datatypes.crdts.map import SharedMap
+from causalcast.datatypes.documents.changes import Change
 from causalcast.datatypes.features.presence import Presence
 from causalcast.datatypes.followers.follower import Follower
+from causalcast.datatypes.records.mapping import Records
+from causalcast.datatypes.recovery.lost import LostBatch
 from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.threads.follower_runner import FollowerRunner
 from causalcast.datatypes.threads.replica_thread import ReplicaThread
 from causalcast.datatypes.threads.sync_group import BlockingGroup, call_while_opening, wait_while_opening
 from causalcast.model import CausalcastError, GroupClosedError
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import AsyncIterator, Callable
-    from concurrent.futures import Future
-
-    from causalcast.datatypes.core.runner import Runner
-    from causalcast.datatypes.documents.changes import Change
-    from causalcast.datatypes.records.mapping import Records
-    from causalcast.datatypes.recovery.lost import LostBatch
-    from causalcast.runtime import Status
-
+from causalcast.runtime import Status
 
 TIMEOUT_S: Final = 20.0
 """The default for how long a call waits for the replica to open, or for room. Gunicorn kills a worker after 30 s."""

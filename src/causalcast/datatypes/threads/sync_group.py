@@ -1,19 +1,14 @@
 """The member beneath a `SyncReplica`, for programs with threads."""
 
-from __future__ import annotations
-
 import inspect
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
+from causalcast.datatypes.core.runner import Runner
+from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.threads.follower_runner import FollowerRunner
 from causalcast.datatypes.threads.replica_thread import ReplicaThread
 from causalcast.runtime import Group
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from causalcast.datatypes.core.runner import Runner
-    from causalcast.datatypes.replica import Replica
 
 _WHILE_OPENING: Final = frozenset({"found", "resync", "status"})
 """The methods with which an operator looks at a member that waits to enter, or ends that wait."""

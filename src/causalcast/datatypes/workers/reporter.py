@@ -3,20 +3,15 @@
 All members of a folder are `quiet`. One process at a time runs slot 0, and its reporter speaks for the folder.
 """
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
+from causalcast.datatypes.hosting.host import GroupHost
 from causalcast.datatypes.hosting.machines import machine_of
 from causalcast.runtime import member_name
 from causalcast.runtime.limits import CLOCK_TOLERANCE_S
 from causalcast.support.printable import logger_named
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.datatypes.hosting.host import GroupHost
 
 STUCK_S: Final = 60.0
 """The silence after which single members of a running machine are reported. Vacant slots are taken over sooner."""

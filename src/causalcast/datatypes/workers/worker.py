@@ -1,37 +1,27 @@
 """A worker is the replica of one process of a web server. It takes a slot, and outlives its member's evictions."""
 
-from __future__ import annotations
-
 import asyncio
+import os
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING, Final, Self, Unpack, cast
+from typing import Final, Self, Unpack, cast
 
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.core.errors import TokenError
-from causalcast.datatypes.core.options import check_options
+from causalcast.datatypes.core.options import Followers, GroupOptions, check_options
+from causalcast.datatypes.documents.document import Document
 from causalcast.datatypes.hosting.holder import names_to_hold
+from causalcast.datatypes.hosting.host import GroupHost
+from causalcast.datatypes.hosting.machines import Quorum
 from causalcast.datatypes.hosting.termination import GRACE_S, entering
 from causalcast.datatypes.replica import Replica
 from causalcast.datatypes.replica_base import CurrentDocument, NotEntered
 from causalcast.datatypes.workers.machine import Caretaker, Machine
-from causalcast.model import CausalcastError, EvictedError, GroupClosedError, NoRoomError, Roster
-from causalcast.runtime import JoinError, JournalError
-from causalcast.runtime.slots import ATTEMPT_PAUSE_S
+from causalcast.model import CausalcastError, Event, EvictedError, GroupClosedError, NoRoomError, Roster
+from causalcast.runtime import Group, JoinError, JournalError
+from causalcast.runtime.slots import ATTEMPT_PAUSE_S, Slot
 from causalcast.support.printable import logger_named
 from causalcast.support.waiting import SLOW_POLL_S, poll_until
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
-
-    from causalcast.datatypes.core.options import Followers, GroupOptions
-    from causalcast.datatypes.documents.document import Document
-    from causalcast.datatypes.hosting.host import GroupHost
-    from causalcast.datatypes.hosting.machines import Quorum
-    from causalcast.model import Event
-    from causalcast.runtime import Group
-    from causalcast.runtime.slots import Slot
-
 
 RESUME_S: Final = 10.0
 """How long a worker that was closed for a fork waits, in another slot, for what it had seen in its last one.

@@ -7,19 +7,17 @@ goes through `protocols.port.fast_paths` fails in the laboratory until it is obs
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from causalcast.model import Delivered, Stable
+from causalcast.model import Delivered, Event, Message, ProcessId, Stable
+from causalcast.protocols import WireMessage
+from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.protocols.overlay.path import Path, PathMessage
 from causalcast.protocols.overlay.prc import Ack
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
     from causalcast.lab.deployed.log import CallLog
-    from causalcast.model import Event, Message, ProcessId
-    from causalcast.protocols import WireMessage
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.overlay.path import Path, PathMessage
 
 
 class ObservedFastPaths:

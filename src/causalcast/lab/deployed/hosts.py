@@ -5,42 +5,36 @@ Each member is a process on a machine of its own, with the failure detectors, fl
 takes no time. Time 0 is when the group has formed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import tempfile
 import time
+from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import causalcast
 from causalcast.lab.deployed.links import LinkModel, end_of_faults_ns
-from causalcast.lab.deployed.log import HOOKS, CallLog
+from causalcast.lab.deployed.log import HOOKS, Call, CallLog
 from causalcast.lab.deployed.member import RealMember
 from causalcast.lab.deployed.playback import Playback
 from causalcast.lab.errors import MeasurementError
+from causalcast.lab.sweeps.grid import LabRun
 from causalcast.lab.sweeps.observe import ENTERING_NS
+from causalcast.lab.sweeps.records import RunRecord
+from causalcast.model import ProcessId
 from causalcast.protocols import stack
 from causalcast.runtime.limits import GRACE_S
 from causalcast.simulation import Crash, Pause
+from causalcast.simulation.model.layout import Outage
 from causalcast.support.waiting import poll_until
+from causalcast.trace import TraceSink
 from causalcast.virtual.bottleneck import Bottleneck, InSeries
+from causalcast.virtual.loop import VirtualLoop
 from causalcast.virtual.program import Program
 from causalcast.virtual.runner import VirtualRunner, cancel_other_tasks
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.lab.deployed.log import Call
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.records import RunRecord
-    from causalcast.model import ProcessId
-    from causalcast.simulation.model.layout import Outage
-    from causalcast.trace import TraceSink
-    from causalcast.virtual.loop import VirtualLoop
 
 FORMING_S: Final = 120.0
 """How long the members may take to connect, once all have entered."""

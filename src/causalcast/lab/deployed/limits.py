@@ -1,19 +1,14 @@
 """What runs of real members cannot do. An engine refuses each such part by name, and never ignores it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Iterator
+from typing import Final
 
 import msgspec
 
 from causalcast.lab.errors import ExperimentInvalidError
 from causalcast.lab.metrics import PROBES
+from causalcast.lab.sweeps.grid import Engine, LabRun
 from causalcast.simulation import Condition, Crash, Cut, Flap, Network, Partition, Pause, Stream
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.lab.sweeps.grid import Engine, LabRun
 
 PROBES_OF_HOOKS: Final = ("cause_wait", "latency", "metadata", "order", "reach", "redundancy", "timeline", "traffic")
 """The library's probes that need nothing but the hooks."""

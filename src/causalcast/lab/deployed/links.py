@@ -1,18 +1,12 @@
 """The delays and outages of a run's links, for engines whose members keep their own time."""
 
-from __future__ import annotations
-
 import warnings
-from typing import TYPE_CHECKING
 
-from causalcast.simulation.model.layout import outages_of, spans_of
+from causalcast.model import ProcessId
+from causalcast.simulation import Network
+from causalcast.simulation.model.layout import Layout, outages_of, spans_of
 from causalcast.simulation.simulator.links import SimulatedLinks
 from causalcast.simulation.simulator.queue import TimeQueue
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.simulation import Network
-    from causalcast.simulation.model.layout import Layout
 
 
 class LinkModel:

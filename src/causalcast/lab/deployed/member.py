@@ -1,30 +1,23 @@
 """A real member of a run: a group of `causalcast.open`, which the simulator's workload takes for its host."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
 import random
 from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
-from causalcast.lab.deployed.log import logging_stack
+from causalcast import Group
+from causalcast.lab.deployed.log import CallLog, logging_stack
+from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps.observe import SEED_NODES
-from causalcast.model import EvictedError, MembershipChanged, NoRoomError, NotAMemberError
+from causalcast.model import EvictedError, MembershipChanged, NoRoomError, NotAMemberError, ProcessId, Roster, Tag
 from causalcast.protocols import stack
 from causalcast.protocols.locamu.process import TreeStack
+from causalcast.simulation import Workload
 from causalcast.trace import TraceEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from causalcast import Group
-    from causalcast.lab.deployed.log import CallLog
-    from causalcast.lab.model.spec import RunSpec
-    from causalcast.model import ProcessId, Roster, Tag
-    from causalcast.simulation import Workload
 
 MOST_WAITING: Final = 1_000_000
 """The most calls of one application that wait for backpressure to end."""

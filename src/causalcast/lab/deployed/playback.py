@@ -3,29 +3,22 @@
 So a probe costs the run nothing, sees all members as it does in the simulator, and cannot look into a process.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
-from causalcast.lab.deployed.log import AT_PROCESSES, HOOKS, ROW
+from causalcast.lab.deployed.log import AT_PROCESSES, HOOKS, ROW, Call
 from causalcast.lab.errors import MeasurementError
-from causalcast.lab.metrics import CALCULATIONS, ENDED, arguments, probe
+from causalcast.lab.metrics import CALCULATIONS, ENDED, Measured, arguments, probe
 from causalcast.lab.metrics.base import Interests, checked
+from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.sweeps import records, task
 from causalcast.lab.sweeps.events import EventProbe
+from causalcast.lab.sweeps.grid import LabRun
 from causalcast.protocols import stack
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from causalcast.lab.deployed.log import Call
-    from causalcast.lab.metrics import Measured
-    from causalcast.lab.model.spec import RunSpec
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.trace import TraceEvent, TraceSink
+from causalcast.trace import TraceEvent, TraceSink
 
 
 class Playback:

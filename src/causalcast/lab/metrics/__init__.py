@@ -4,10 +4,9 @@ To add one: a subclass of `Probe` with its `metrics`, or a function of parameter
 A probe of one's own needs no such line: an experiment names it as `module:Class`.
 """
 
-from __future__ import annotations
-
 import inspect
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
@@ -29,9 +28,6 @@ from causalcast.lab.metrics.unsent import Unsent
 from causalcast.lab.metrics.work import Cpu, Operations
 from causalcast.model import CausalcastError
 from causalcast.model.loading import LoadError, load
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 __all__ = [
     "AUDIT",

@@ -1,25 +1,20 @@
 """What a message carries and a process keeps for the sake of causality (Younes 2023, sections 8.3.1 and 8.4)."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
 import msgspec
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Copies, Measured, MessageName, Metric, Probe, numbers
+from causalcast.model import ProcessId, Tag
+from causalcast.protocols import WireMessage
+from causalcast.protocols.ordering import Ordering
 from causalcast.protocols.port import BroadcastMessage
 from causalcast.protocols.wire import FRAME_HEADER_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.model import ProcessId, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.protocols.ordering import Ordering
-    from causalcast.simulation import Simulator
+from causalcast.simulation import Simulator
 
 
 class Entries(Probe):

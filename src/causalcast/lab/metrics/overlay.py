@@ -1,28 +1,21 @@
 """What overlays are measured by: copies of a message, and links and paths (Dias 2020 and Nédelec 2018)."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import UNDECLARED, Copies, Measured, MessageName, Metric, Probe, is_list_of_integers
-from causalcast.model import Delivered
+from causalcast.model import Delivered, Event, ProcessId, Tag
+from causalcast.protocols import WireMessage
 from causalcast.protocols.overlay.path import PathMessage
 from causalcast.protocols.overlay.pc import Pong
 from causalcast.protocols.overlay.prc import Ack
 from causalcast.protocols.overlay.safelinks import Along, Ask, Broken
-from causalcast.simulation import NS_PER_MS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
-
-    from causalcast.model import Event, ProcessId, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.simulation import Simulator
+from causalcast.simulation import NS_PER_MS, Simulator
 
 SOURCES: Final = 20
 """From so many processes paths are measured (Nédelec 2018, section 4: "a random set")."""

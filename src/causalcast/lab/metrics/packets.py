@@ -8,26 +8,18 @@ Bytes in `packets` follow de Araujo 2019, section 4.5.3: 20 for the header, and 
 each entry, and its payload. `queue_ns` begins when the process sends a message, not while it holds the message back.
 """
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, cast
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, ClassVar, TypeAlias, cast
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics.base import Measured, Metric, Probe
-from causalcast.model import Delivered, ProcessId
-from causalcast.protocols import STACKS
+from causalcast.lab.metrics.base import Measured, Metric, Probe, Repeatable
+from causalcast.model import Delivered, Event, ProcessId, Tag
+from causalcast.protocols import STACKS, WireMessage
 from causalcast.protocols.vcube.broadcast.aggregating_tree import HEADER_BYTES, Packet, message_bytes
 from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from causalcast.lab.metrics.base import Repeatable
-    from causalcast.model import Event, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.simulation import Simulator
+from causalcast.simulation import Simulator
 
 Key: TypeAlias = tuple[ProcessId, int]
 """A message: its source, and its number there."""

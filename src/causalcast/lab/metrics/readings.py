@@ -3,20 +3,15 @@
 An experiment runs a variant beside the printed algorithm, and its `cause_checks` say whether the difference is gone.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 from weakref import WeakValueDictionary
 
-from causalcast.protocols import STACKS
+from causalcast.protocols import STACKS, Port
 from causalcast.protocols.ordering import StableVV
+from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.waves import Wave
 from causalcast.protocols.vcube.vcube_ps import VCubePS
-
-if TYPE_CHECKING:
-    from causalcast.protocols import Port
-    from causalcast.protocols.vcube.topology.membership import VCube
-    from causalcast.protocols.vcube.topology.waves import Wave
 
 
 class WholeMatrixVV(StableVV):

@@ -5,11 +5,10 @@ simulated with `tcb`, whose simulation is the cheapest, and only the watched mem
 ordering gets the same messages in the same order, and none gets phantoms, as in the thesis's experiments.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, cast
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar, Final, NamedTuple, cast
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -17,20 +16,14 @@ from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
 from causalcast.lab.metrics.metadata import Entries, Memory
 from causalcast.lab.metrics.readings import REPLAYED_READINGS
 from causalcast.lab.metrics.work import Cpu, Operations
-from causalcast.model import Delivered, Stable
-from causalcast.protocols import STACKS
+from causalcast.model import Delivered, Event, Message, ProcessId, RawDot, Roster, Stable, Tag
+from causalcast.protocols import STACKS, Port, Timer, WireMessage
 from causalcast.protocols.ordering.cbcast import CBCAST, VectorMessage
 from causalcast.protocols.ordering.fixed_tcb_graph import TaggedMessage
 from causalcast.protocols.ordering.vv import TwoVectorMessage
+from causalcast.protocols.port import BroadcastMessage
 from causalcast.protocols.twin_stacks import TWIN_STACKS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from causalcast.model import Event, Message, ProcessId, RawDot, Roster, Tag
-    from causalcast.protocols import Port, Timer, WireMessage
-    from causalcast.protocols.port import BroadcastMessage
-    from causalcast.simulation import Simulator
+from causalcast.simulation import Simulator
 
 SIMULATED_STACK: Final = "tcb"
 REPLAYED_STACKS: Final = {each.name: each for each in (STACKS[SIMULATED_STACK], *TWIN_STACKS, *REPLAYED_READINGS)}

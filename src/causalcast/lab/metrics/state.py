@@ -8,30 +8,25 @@ one word. What several members share in the simulator counts at each of them.
 Not counted are files, the variables of libraries, and what a compiled library keeps outside Python's objects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import sys
 from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from io import BytesIO, StringIO
 from logging import Logger
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.lab.metrics.overlay import members
+from causalcast.model import ProcessId, Tag
 from causalcast.protocols import Stack
 from causalcast.simulation import NS_PER_MS, SimulatedHost, Simulator
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model import ProcessId, Tag
 
 WORD_BYTES: Final = 8
 _WORD_BITS: Final = 64

@@ -1,26 +1,19 @@
 """Latency and reach by the time of sending, response time and unsent rows by the due time, and the run's faults."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter, defaultdict
+from collections.abc import Mapping, Sized
 from itertools import takewhile
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, schedule_of
 from causalcast.lab.metrics.reach import Reach
-from causalcast.model import Delivered
-from causalcast.simulation import NS_PER_MS
+from causalcast.model import Delivered, Event, ProcessId, Tag
+from causalcast.simulation import NS_PER_MS, Simulator
 from causalcast.simulation.model.layout import spans_of
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sized
-
-    from causalcast.model import Event, ProcessId, Tag
-    from causalcast.simulation import Simulator
 
 BY_DUE_TIME: Final = ("response_time_ns", "unsent_rows")
 """The metrics of a recorded workload. A row counts in the period in which it was due, whenever it was sent."""

@@ -4,27 +4,21 @@ A *PUB* is a message between processes that carries a publication; in SRPT the o
 *hand-over*, and no part of the tree.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from math import log, log2
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final, TypeAlias
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe
-from causalcast.model import Delivered
+from causalcast.model import Delivered, Event, Message, ProcessId, Tag
+from causalcast.protocols import WireMessage
 from causalcast.protocols.vcube.messages import PUB, Publication
 from causalcast.protocols.vcube.srpt import SRPT, Routed, root_of
 from causalcast.protocols.vcube.vcube_ps import VCubePS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from causalcast.model import Event, Message, ProcessId, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.simulation import Simulator
+from causalcast.simulation import Simulator
 
 Key: TypeAlias = tuple[str, str, int]
 """The identity of a publication: its topic, publisher and counter."""

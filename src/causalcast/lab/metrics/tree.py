@@ -6,29 +6,21 @@ as long as the publishers need, or as the busiest node needs to send its share, 
 That is the calculated throughput. `measured_throughput` takes the time of deliveries instead, in a run of any length.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
+from collections.abc import Sequence
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from causalcast.model import Delivered
-from causalcast.protocols import stack
+from causalcast.model import Delivered, Event, ProcessId, Roster
+from causalcast.protocols import WireMessage, stack
 from causalcast.protocols.locamu.locamu import REPORT_NS
 from causalcast.protocols.locamu.messages import Copy, Heard
 from causalcast.protocols.locamu.process import LOCAMU
 from causalcast.protocols.locamu.shape import layout, parent
 from causalcast.protocols.tree import baselines
 from causalcast.protocols.tree.renaming import RENAMING, Renamed
-from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, Simulator, process_names
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.protocols import WireMessage
-    from causalcast.simulation import SimulatedHost
+from causalcast.simulation import NS_PER_MS, Broadcasts, Constant, Network, SimulatedHost, Simulator, process_names
 
 SYSTEMS: Final = {
     each.name: each

@@ -1,15 +1,10 @@
 """The rows of a recorded workload that a run never sends. The other probes see only what was sent."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, ClassVar, Final
+from collections.abc import Mapping
+from typing import ClassVar, Final
 
 from causalcast.lab.metrics.base import Measured, Metric, Probe
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from causalcast.model import ProcessId, Tag
+from causalcast.model import ProcessId, Tag
 
 UNSENT_ROWS: Final = Metric("unsent_rows", "rows", "rows of a recorded workload that were never sent")
 UNSENT_PERCENT: Final = Metric("unsent_percent", "%", "share of a recorded workload's rows that were never sent")

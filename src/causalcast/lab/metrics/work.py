@@ -6,24 +6,19 @@ because a process handles a message instantly. So the probes measure inside the 
 ordering counts itself and which are reproducible from the seed, or in CPU time, which is not reproducible.
 """
 
-from __future__ import annotations
-
 import time
 from abc import abstractmethod
 from collections import Counter
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
 from causalcast.lab.metrics.metadata import ordering_of
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.model import Message, ProcessId, Tag
-    from causalcast.protocols import WireMessage
-    from causalcast.protocols.ordering import Ordering
-    from causalcast.simulation import Simulator
+from causalcast.model import Message, ProcessId, Tag
+from causalcast.protocols import WireMessage
+from causalcast.protocols.ordering import Ordering
+from causalcast.simulation import Simulator
 
 
 class _Work(Probe):

@@ -1,7 +1,5 @@
 """The names that experiments had in earlier releases. They were released, so they keep working."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _CURRENT: Final = {

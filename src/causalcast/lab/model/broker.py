@@ -7,17 +7,12 @@ needs no metadata but its dot. The broker sends n - 2 copies of another member's
 Nothing replaces a broker that has crashed, and the members are fixed.
 """
 
-from __future__ import annotations
+from typing import Any, Final
 
-from typing import TYPE_CHECKING, Any, Final
-
-from causalcast.protocols import Dissemination, Stack
+from causalcast.model import ProcessId
+from causalcast.protocols import BroadcastMessage, Dissemination, Port, Stack
 from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering import Unordered
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols import BroadcastMessage, Port
 
 
 class ThroughBroker(Dissemination):

@@ -1,12 +1,8 @@
 """The name and the colour of each system, which are the same in all figures and on all pages."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 _SYSTEMS: Final = {
     # The five have colours of Okabe and Ito, which the colour-blind tell apart.

@@ -4,8 +4,6 @@ A run names its recording only by a digest, so it stays small however many messa
 recording when it reads the user's file. Executors shelve the copy that Spark reads from the sweep's folder.
 """
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from array import array

@@ -3,8 +3,6 @@
 Code and experiments know the rows by `id` only.
 """
 
-from __future__ import annotations
-
 import csv
 import functools
 import math

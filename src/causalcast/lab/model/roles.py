@@ -5,23 +5,17 @@ of a tree and the oldest members of an overlay. Here those names are roles, and 
 each. If `p2` sends and then crashes, and `p7` plays it, then `p7` sends and then crashes. The network keeps its names.
 """
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Any, Final, cast
+from collections.abc import Sequence
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
 from causalcast.lab.model.workloads import Recorded
-from causalcast.simulation import Broadcasts, ChurnTrace, Publications
+from causalcast.model import Event, ProcessId, Roster
+from causalcast.simulation import Broadcasts, ChurnTrace, Fault, Publications, SimulatedHost, Workload
 from causalcast.simulation.model.portable import choose
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.simulation import Fault, SimulatedHost, Workload
-    from causalcast.simulation.simulator.host import Application
+from causalcast.simulation.simulator.host import Application
 
 _NAMING: Final = frozenset(
     {"process", "reaches", "groups", "sender", "receiver", "one", "other", "contact", "by", "of"}

@@ -1,17 +1,13 @@
 """The column `region` of a recorded workload, which places the members that play its senders."""
 
-from __future__ import annotations
-
 import warnings
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import asdict
 
 from causalcast.simulation import InvalidModelError
 from causalcast.simulation.model.network import Regions
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 
 class PinnedRegions(Regions, frozen=True):

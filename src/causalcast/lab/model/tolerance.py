@@ -10,8 +10,6 @@ factor 1.5               between a 1.5th of it and 1.5 times it
 in [25, 50]              both ends included
 """
 
-from __future__ import annotations
-
 import re
 from math import inf
 from typing import Final, TypeAlias

@@ -1,28 +1,21 @@
 """The workloads that a user supplies: a class, or a recording."""
 
-from __future__ import annotations
-
 import math
 import re
 from array import array
 from collections import Counter, deque
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import cycle
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from causalcast.lab.metrics.base import DueRow
 from causalcast.lab.model.recording import Recording, shelved
-from causalcast.model import Delivered
+from causalcast.model import Delivered, Event, ProcessId, Roster
 from causalcast.model.loading import load
-from causalcast.simulation import Delay, InvalidModelError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.simulation import Application, SimulatedHost, Workload
+from causalcast.simulation import Application, Delay, InvalidModelError, SimulatedHost, Workload
 
 NUMBER_BYTES: Final = 4
 """A recorded message begins with its number, by which those who answer it know it."""

@@ -1,10 +1,9 @@
 """Checks the messages that a reader has found, and makes a `Recording` of them."""
 
-from __future__ import annotations
-
 import re
 from array import array
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from typing import Final
 
 from causalcast.lab.model.recording import Recording
 from causalcast.lab.model.workloads import NUMBER_BYTES
@@ -12,9 +11,6 @@ from causalcast.model import TopicError
 from causalcast.protocols.topics import check_topic
 from causalcast.runtime.limits import FRAME_LIMIT
 from causalcast.simulation import InvalidModelError
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Hashable, Mapping, Sequence
 
 MOST_MESSAGES: Final = 10_000_000
 """The most messages of one recording. The driver needs about 550 bytes for each while it reads them."""

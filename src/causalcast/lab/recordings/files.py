@@ -1,18 +1,12 @@
 """Tells a table of messages from a trace, and reads each file once for all cells of a sweep."""
 
-from __future__ import annotations
-
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
-from causalcast.lab.model.recording import shelve
+from causalcast.lab.model.recording import Recording, shelve
 from causalcast.lab.recordings import tables
 from causalcast.support.extras import require
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.lab.model.recording import Recording
 
 _TEXT_TABLES: Final = (".csv", ".tsv", ".txt")
 _KEPT_FILES: Final = 16

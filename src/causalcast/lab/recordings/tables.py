@@ -3,26 +3,21 @@
 A CSV file may have commas, semicolons or tabs, decimal commas, a title above the header, and further columns.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re
 import warnings
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
+from causalcast.lab.model.recording import Recording
 from causalcast.lab.recordings.builder import RecordingBuilder
 from causalcast.simulation import InvalidModelError
 from causalcast.simulation.model.csv_tables import MOST_TITLE_LINES, SEPARATORS, TimeColumn, column_name, is_number
 from causalcast.support.decoding import UndecodableError, read_text
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from pathlib import Path
-
-    from causalcast.lab.model.recording import Recording
 
 _UNITS_NS: Final = {"time": 10**9, "time_s": 10**9, "time_ms": 10**6, "time_us": 10**3, "time_ns": 1}
 _COLUMNS: Final = ("sender", "bytes", "topic", "id", "after", "region")

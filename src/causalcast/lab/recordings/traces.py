@@ -4,9 +4,9 @@ Each broadcast answers what its process had delivered since its previous one, an
 the recorded causal order on any network. The incarnations of a member, such as `paris+1f0c9a3e`, are one sender.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -15,15 +15,10 @@ from causalcast.audit.errors import AuditError
 from causalcast.audit.events import BROADCAST, DELIVER, SUBSCRIBE
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.sources import find_inputs
+from causalcast.lab.model.recording import Recording
 from causalcast.lab.recordings.builder import RecordingBuilder
 from causalcast.model.roster import member_name
 from causalcast.simulation import InvalidModelError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from causalcast.lab.model.recording import Recording
 
 _NAMES: Final = ("process", "origin", "topic")
 _NUMBERS: Final = ("seq", "event", "counter", "time_ns", "payload_bytes")

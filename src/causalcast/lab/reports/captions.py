@@ -1,21 +1,15 @@
 """The floats of a paper: each figure with its caption, and one table with a row for each line of the figures."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping
 from importlib.resources import files
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.lab.experiment import Experiment, Plot
 from causalcast.lab.reports import latex, overview_table, plots
 from causalcast.lab.sweeps import code
-from causalcast.lab.sweeps.summary import read
+from causalcast.lab.sweeps.summary import Summary, read
 from causalcast.lab.verdicts import delivery
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from causalcast.lab.experiment import Experiment, Plot
-    from causalcast.lab.sweeps.summary import Summary
-    from causalcast.lab.verdicts.overview import Overview
+from causalcast.lab.verdicts.overview import Overview
 
 _MEANINGS: Final = {
     delivery.WRONG: "misordered messages, shared state, or failed the audit in a run without faults",

@@ -1,18 +1,13 @@
 """The overview of a sweep in words and readable units, as the command prints it and as an export has it."""
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from causalcast.lab.model.looks import setting_name
 from causalcast.lab.sweeps.judge import PASS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from causalcast.lab.verdicts.overview import Overview, ProtocolRow
-    from causalcast.lab.verdicts.ratios import Ratio
+from causalcast.lab.verdicts.overview import Overview, ProtocolRow
+from causalcast.lab.verdicts.ratios import Ratio
 
 ALIKE: Final = "≈"
 """The mark of a ratio whose interval includes 1."""

@@ -5,26 +5,24 @@ from __future__ import annotations
 import csv
 import io
 import re
+from collections.abc import Mapping, Sequence
 from importlib.resources import files
 from math import isfinite
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.model.aliases import current_name
 from causalcast.lab.model.tolerance import band
+from causalcast.lab.reports.plots import Picture
+from causalcast.lab.sweeps.summary import Summary
 from causalcast.lab.verdicts import figures
 from causalcast.lab.verdicts.claims import claims
+from causalcast.lab.verdicts.compare import Checked, ComparedRow, PaperComparison
+from causalcast.lab.verdicts.figures import PrintedFigure
 from causalcast.lab.works import WORKS
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
     from markupsafe import Markup
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.reports.plots import Picture
-    from causalcast.lab.sweeps.summary import Summary
-    from causalcast.lab.verdicts.compare import Checked, ComparedRow, PaperComparison
-    from causalcast.lab.verdicts.figures import PrintedFigure
 
 CSV_COLUMNS: Final = (
     "id", "document", "where", "system", "metric", "expected", "measured", "low", "high", "tolerance", "verdict",

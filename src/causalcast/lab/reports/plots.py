@@ -1,36 +1,39 @@
 """The figures of the cited works, drawn from our results, with what the cited work shows beside them."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re
 import statistics
 import textwrap
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from math import floor, isfinite, isnan, log10
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from causalcast.lab.errors import ResultsUnusableError
-from causalcast.lab.experiment import QUANTILES, expected_of, matches, tolerance_of
+from causalcast.lab.experiment import (
+    QUANTILES,
+    Check,
+    Experiment,
+    ExperimentAnswer,
+    Plot,
+    Scalar,
+    expected_of,
+    matches,
+    tolerance_of,
+)
 from causalcast.lab.metrics.timeline import BY_DUE_TIME
 from causalcast.lab.metrics.unsent import UNSENT_PERCENT
 from causalcast.lab.model import looks
 from causalcast.lab.model.references import references
 from causalcast.lab.model.tolerance import band, needs_expected
 from causalcast.lab.reports import timelines
-from causalcast.lab.sweeps.summary import place_of
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, place_of
 from causalcast.lab.verdicts import delivery, order
 from causalcast.lab.verdicts.estimate import NotMeasuredError, base_of, estimate, interval, interval_of, values_of
 from causalcast.lab.verdicts.ratios import Ratio, bases_of, paired_ratio
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, Plot, Scalar
-    from causalcast.lab.sweeps.summary import Summary, SummaryCell
 
 NO_JOINER: Final = "§"
 """The mark of a line whose runs lack the joins that the others had to bear."""

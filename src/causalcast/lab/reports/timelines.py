@@ -1,18 +1,13 @@
 """What a plot of the kind `timeline` has beyond other plots: periods along x, and the faults behind its lines."""
 
-from __future__ import annotations
-
 import json
 import math
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from causalcast.lab.metrics.timeline import FAULT_SPANS, OVER_TIME
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.lab.sweeps.summary import SummaryCell
+from causalcast.lab.sweeps.summary import SummaryCell
 
 _SHADES: Final = ("#d9d9d9", "#f6e3b4", "#d5e5f3", "#e6d7ee")
 _STROKES: Final = (":", "--", "-.")

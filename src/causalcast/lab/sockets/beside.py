@@ -1,7 +1,5 @@
 """The figures of a sweep on sockets beside those of the simulator."""
 
-from __future__ import annotations
-
 from statistics import fmean
 from typing import Final
 

@@ -5,8 +5,6 @@ answers are pickles on a socket pair that only the two have. A child ends with t
 parent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -17,20 +15,17 @@ import subprocess
 import sys
 import threading
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from multiprocessing.connection import Connection, Pipe, wait
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
 
 import causalcast
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.sockets.relay import LOOPBACK, DelayingRelay
+from causalcast.lab.sweeps.code import UserModule
 from causalcast.lab.sweeps.importing import importable
 from causalcast.model.loading import describe
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from causalcast.lab.sweeps.code import UserModule
-    from causalcast.protocols import Stack
+from causalcast.protocols import Stack
 
 ANSWER_TIMEOUT_S: Final = 60.0
 """How long a member may take to answer."""

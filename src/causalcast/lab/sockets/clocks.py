@@ -5,19 +5,15 @@ is within 100 µs of that moment, however the two ways differ. The shortest of m
 Two such readings, before and after a run, also correct a constant drift.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct
 import threading
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
 from causalcast.lab.errors import MeasurementError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 ROUND_TRIPS: Final = 100
 ANSWER_S: Final = 0.2

@@ -4,16 +4,15 @@ All tasks take the same steps, and tell each other the outcome of each. They dec
 agree on when the run ends, and a failure in one ends all. The clock of task 0 is the reference.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from causalcast.lab.deployed.links import end_of_faults_ns
 from causalcast.lab.deployed.log import HOOKS
@@ -23,16 +22,12 @@ from causalcast.lab.model import recording
 from causalcast.lab.sockets import clocks
 from causalcast.lab.sockets.children import ANSWER_TIMEOUT_S, MemberEndedError, MemberProcess
 from causalcast.lab.sockets.member import SocketMember
+from causalcast.lab.sweeps.grid import LabRun
 from causalcast.lab.sweeps.importing import importable
+from causalcast.lab.sweeps.task import Wishes
 from causalcast.model.loading import describe
 from causalcast.simulation import Crash, Pause, process_names
 from causalcast.support.waiting import SLOW_POLL_S, block_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.task import Wishes
 
 QUIET_S: Final = 2.0
 """Without `until_ns`, a run ends once no application has had plans or events for so long."""

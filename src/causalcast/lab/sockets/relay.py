@@ -4,19 +4,15 @@ An overlay passes a member's address on, so there can be only one for all caller
 hello.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from causalcast.model.roster import member_name
 from causalcast.runtime.transport.frames import LinkError, read_hello
 from causalcast.support.servers import close_servers
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 LOOPBACK: Final = "127.0.0.1"
 CHUNK_BYTES: Final = 2**16

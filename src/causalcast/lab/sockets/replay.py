@@ -1,26 +1,20 @@
 """This module merges the logs of a run's members by their corrected times, and plays them to the probes."""
 
-from __future__ import annotations
-
 import heapq
+from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
+from causalcast.lab.deployed.log import Call
 from causalcast.lab.deployed.playback import Playback
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import CLOCK_ERROR, LATENESS
 from causalcast.lab.sockets import member
+from causalcast.lab.sockets.conduct import MemberReport
+from causalcast.lab.sweeps.grid import LabRun
+from causalcast.lab.sweeps.records import RunRecord
 from causalcast.model import Delivered
 from causalcast.protocols import stack
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from causalcast.lab.deployed.log import Call
-    from causalcast.lab.sockets.conduct import MemberReport
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.records import RunRecord
-    from causalcast.trace import TraceSink
+from causalcast.trace import TraceSink
 
 
 def replay(

@@ -8,25 +8,19 @@ the columns of the trace stay as the audit needs them.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from itertools import batched
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from causalcast.lab.metrics.base import Interests, schedule_of
+from causalcast.lab.metrics.base import Interests, Schedule, schedule_of
 from causalcast.lab.sweeps.observe import LinkProbe
-from causalcast.model import Subscribed, Unsubscribed
-from causalcast.simulation import Cut, Flap, Partition, Suspicion
-from causalcast.simulation.model.layout import spans_of
+from causalcast.model import Event, ProcessId, Subscribed, Tag, Unsubscribed
+from causalcast.simulation import Cut, Fault, Flap, Partition, Simulator, Suspicion
+from causalcast.simulation.model.layout import Layout, spans_of
 from causalcast.trace.schema import GAP, TraceEvent
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     import pyarrow as pa
-
-    from causalcast.lab.metrics.base import Schedule
-    from causalcast.model import Event, ProcessId, Tag
-    from causalcast.simulation import Fault, Simulator
-    from causalcast.simulation.model.layout import Layout
 
 FAULT: Final = "fault"
 """The `event` of the rows that say when a fault happens to a process."""

@@ -13,19 +13,20 @@ several batches, beside runs of other code and other grids. An index says which 
 Release 0.4 wrote `runs/KEY.parquet`, `events/run=KEY/events.parquet` and the index `event-runs.parquet`. They are read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
+import os
 import time
 import uuid
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 from pyspark.errors import AnalysisException
+from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as sql
 
 from causalcast.audit.engine.spark import as_frame
@@ -38,12 +39,6 @@ from causalcast.lab.sweeps import judge, records
 from causalcast.spark import jobs
 from causalcast.spark.session import columns_for
 from causalcast.trace import TraceEvent
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Collection, Iterable, Iterator, Sequence
-
-    from pyspark.sql import DataFrame, SparkSession
 
 RESULTS: Final = "sweep.json"
 EVENTS: Final = "events.json"

@@ -1,24 +1,18 @@
 """This module gathers the cells of a summary, and the distributions of an export, from the DataFrame of results."""
 
-from __future__ import annotations
-
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import pyarrow as pa
+from pyspark.sql import DataFrame
 from pyspark.sql import functions as sql
 
 from causalcast.audit.engine.spark import as_frame
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.sweeps import records, summary
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-
-    from pyspark.sql import DataFrame
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sweeps.folder import KeptRun
+from causalcast.lab.sweeps.folder import KeptRun
 
 
 class RunDistribution(NamedTuple):

@@ -5,26 +5,18 @@ edit of the same length. So the executor's files only give a module its location
 Those are not part of the key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import sys
 import tempfile
-from importlib.machinery import PathFinder, SourceFileLoader
+from collections.abc import Iterable, Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
-from typing import TYPE_CHECKING
+from types import CodeType, ModuleType
 
-from causalcast.lab.sweeps.code import write_sources
+from causalcast.lab.sweeps.code import UserModule, write_sources
 from causalcast.model.loading import forget_listings
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from importlib.machinery import ModuleSpec
-    from types import CodeType, ModuleType
-
-    from causalcast.lab.sweeps.code import UserModule
 
 
 @contextlib.contextmanager

@@ -6,23 +6,18 @@ A member that joins or leaves must deliver only what was broadcast at least a gr
 left. The grace is the longest of 1 s, 20 times the run's slowest hop, and twice its slowest delivery.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
+from causalcast.audit.result import AuditResult
 from causalcast.lab.metrics import ENDED
+from causalcast.lab.sweeps.grid import LabRun
+from causalcast.lab.sweeps.records import RunRecord
 from causalcast.lab.sweeps.separation import shares_state
 from causalcast.protocols import stack
 from causalcast.simulation import process_names
 from causalcast.trace.schema import GAP
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
-
-    from causalcast.audit.result import AuditResult
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.records import RunRecord
 
 PASS: Final = "pass"
 INCONCLUSIVE: Final = "inconclusive"

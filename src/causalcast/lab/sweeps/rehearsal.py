@@ -1,23 +1,16 @@
 """Finds out before a run when its workload sends, by running each application alone, without a protocol."""
 
-from __future__ import annotations
-
 import itertools
 import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from causalcast.lab.model.spec import RunSpec
 from causalcast.lab.model.workloads import Recorded
-from causalcast.model import Roster, Subscribed
-from causalcast.simulation import NS_PER_MS, Broadcasts, Publications, Stream, process_names
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from causalcast.lab.model.spec import RunSpec
-    from causalcast.model import ProcessId
-    from causalcast.simulation import Application
+from causalcast.model import ProcessId, Roster, Subscribed
+from causalcast.simulation import NS_PER_MS, Application, Broadcasts, Publications, Stream, process_names
 
 JOINING_NS: Final = 2_000_000_000
 """Members of an overlay join within this time and a millisecond for each, and their applications start only then."""

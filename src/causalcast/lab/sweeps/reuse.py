@@ -1,19 +1,11 @@
 """Cells of a kept summary that stand in for runs, so that a sweep with an added stack need run only that stack."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
-from typing import TYPE_CHECKING
-
-from causalcast.lab.experiment import load
+from causalcast.lab.experiment import Experiment, load
 from causalcast.lab.sweeps import code, grid
-from causalcast.lab.sweeps.summary import SummaryCell, place_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.summary import Summary
+from causalcast.lab.sweeps.grid import LabRun
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, place_of
 
 
 def objection(kept: Summary, file: str) -> str:

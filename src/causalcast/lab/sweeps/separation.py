@@ -10,25 +10,19 @@ else, they shared state. A cache or a counter that changes no act is not found, 
 Both simulations end after `trial.MOST_ACTS` sends and deliveries. State in a library or in a file is not separated.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final, cast
+from collections.abc import Callable, Sequence
+from typing import Any, Final, cast
 
 import msgspec
 
-from causalcast.lab.sweeps.importing import module_copies
+from causalcast.lab.model.spec import RunSpec
+from causalcast.lab.sweeps.grid import LabRun
+from causalcast.lab.sweeps.importing import ModuleCopies, module_copies
+from causalcast.model import ProcessId, Roster
 from causalcast.model.loading import LoadError
+from causalcast.protocols import Port, Stack, WireMessage
 from causalcast.simulation.simulator.trial import first_acts
 from causalcast.simulation.simulator.watchdog import STEP_LIMIT_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.lab.model.spec import RunSpec
-    from causalcast.lab.sweeps.grid import LabRun
-    from causalcast.lab.sweeps.importing import ModuleCopies
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols import Port, Stack, WireMessage
 
 MOST_COPIES: Final = 16
 """How often the user's modules are imported for the members of one run. Further members take the copies in turn."""

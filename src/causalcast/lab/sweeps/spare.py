@@ -9,23 +9,17 @@ These probes are not measured as spares:
 - a spare that raised, or whose samples at broadcasts took over two seconds and over half of the run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
+from collections.abc import Callable, Iterable, Mapping
 from time import process_time
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.lab.errors import MeasurementError
-from causalcast.lab.metrics import PROBES, Probe, probe
+from causalcast.lab.metrics import PROBES, Measured, Probe, probe
 from causalcast.lab.metrics.base import checked, is_timed
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.lab.metrics import Measured
-    from causalcast.model import ProcessId, Tag
-    from causalcast.simulation import Simulator
+from causalcast.model import ProcessId, Tag
+from causalcast.simulation import Simulator
 
 FREE_SECONDS: Final = 2.0
 """Beyond this CPU time, a spare probe is dropped if its samples at broadcasts take longer than the rest of the run."""

@@ -4,20 +4,15 @@ A run's key has a digest of the code that made it, so today's code cannot comput
 and seeds instead. They count only if they give the summary's numbers, since a folder also keeps runs of other code.
 """
 
-from __future__ import annotations
-
 import hashlib
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
+from pyspark.sql import SparkSession
 
+from causalcast.lab.experiment import Experiment
 from causalcast.lab.sweeps import folder, gather, summary
-
-if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sweeps.summary import Number, Summary, SummaryCell
+from causalcast.lab.sweeps.summary import Number, Summary, SummaryCell
 
 
 class RunDetails(NamedTuple):

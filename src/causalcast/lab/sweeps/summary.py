@@ -6,6 +6,7 @@ import contextlib
 import os
 import platform
 from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -14,22 +15,19 @@ import msgspec
 from causalcast.lab.errors import ResultsUnusableError
 from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.histogram import Histogram
-from causalcast.lab.metrics import CLOCK_ERROR, LATENESS, metrics_of
+from causalcast.lab.metrics import CLOCK_ERROR, LATENESS, Measured, metrics_of
 from causalcast.lab.metrics.timeline import is_of_timeline
 from causalcast.lab.metrics.unsent import Unsent
 from causalcast.lab.model.aliases import current_name, first_name
 from causalcast.lab.model.looks import is_bundled_name, system_name
+from causalcast.lab.sweeps.records import RunRecord
 from causalcast.model import CausalcastError
 from causalcast.protocols import STACKS, stack
 from causalcast.protocols.parameters import split
 from causalcast.support.extras import require
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-
-    from causalcast.lab.metrics import Measured
     from causalcast.lab.sweeps.folder import KeptRun
-    from causalcast.lab.sweeps.records import RunRecord
 
 DIGITS: Final = 6
 """Significant ones that a summary keeps of a number that is not whole."""

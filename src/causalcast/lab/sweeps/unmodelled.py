@@ -3,20 +3,12 @@
 `tests/lab/deployed/test_agreement.py` compares the simulator with the hosts on both sides of each limit.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator
 
-from typing import TYPE_CHECKING
-
-from causalcast.protocols import stack
+from causalcast.lab.model.spec import RunSpec
+from causalcast.protocols import Stack, stack
 from causalcast.runtime.limits import ABSENCE_S, GRACE_S, HEARTBEAT_S, SILENCE_S
-from causalcast.simulation import Cut, Flap, Partition, Pause
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.lab.model.spec import RunSpec
-    from causalcast.protocols import Stack
-    from causalcast.simulation import Fault
+from causalcast.simulation import Cut, Fault, Flap, Partition, Pause
 
 
 def mistakes(spec: RunSpec) -> Iterator[str]:

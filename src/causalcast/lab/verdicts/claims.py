@@ -1,19 +1,14 @@
 """The claims of the cited works, each judged by the reference values that bear on it."""
 
-from __future__ import annotations
-
 import tomllib
 from importlib.resources import files
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from causalcast.lab.model.references import MEASUREMENT
-from causalcast.lab.verdicts.compare import MISTAKE, NOT_COMPARABLE
+from causalcast.lab.verdicts.compare import MISTAKE, NOT_COMPARABLE, ComparedRow, PaperComparison
 from causalcast.lab.works import WORKS, Work
-
-if TYPE_CHECKING:
-    from causalcast.lab.verdicts.compare import ComparedRow, PaperComparison
 
 HOLDS: Final = "holds"
 OTHER_READING: Final = "holds under another reading"

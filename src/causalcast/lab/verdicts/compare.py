@@ -15,22 +15,17 @@ agrees if it lies within the range of 20 or more of our runs; with fewer runs, i
 the newer of `./results` and `build/lab`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from math import isinf
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
 from causalcast.lab.experiment import Check, Experiment, ExperimentAnswer, expected_of, tolerance_of
 from causalcast.lab.model.references import FORMULA, MEASUREMENT, Reference, references
 from causalcast.lab.model.tolerance import accepts, band, needs_expected
+from causalcast.lab.sweeps.summary import Summary
 from causalcast.lab.verdicts.estimate import Estimate, NotMeasuredError, estimate
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.lab.sweeps.summary import Summary
 
 Verdict: TypeAlias = Literal["met", "missed", "explained", "unanswered"]
 VERDICTS: Final[tuple[Verdict, ...]] = ("met", "missed", "explained", "unanswered")

@@ -5,18 +5,13 @@ has a dagger in every figure. One that fails otherwise under faults has a double
 runs. Results without verdicts have only those of `order`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from causalcast.lab.model.looks import system_name
 from causalcast.lab.sweeps.judge import FAILURES, INCONCLUSIVE, PASS, SHARED
+from causalcast.lab.sweeps.summary import SummaryCell
 from causalcast.lab.verdicts import order
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from causalcast.lab.sweeps.summary import SummaryCell
 
 WRONG: Final = "†"
 FRAGILE: Final = "‡"

@@ -1,20 +1,14 @@
 """The results of one experiment on several engines, side by side. A large difference is a fault of a model."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from statistics import fmean
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from causalcast.lab.experiment import Scalar
 from causalcast.lab.metrics.timeline import is_of_timeline
-from causalcast.lab.sweeps.summary import place_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.lab.sweeps.summary import Summary, SummaryCell
+from causalcast.lab.sweeps.summary import Summary, SummaryCell, place_of
 
 ENGINES: Final = ("simulator", "hosts", "sockets")
 MOST_FACTOR: Final = 1.5

@@ -1,22 +1,16 @@
 """From a summary to one number with its confidence interval: selecting cells, comparing them, folding them."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import statistics
+from collections.abc import Callable, Sequence
 from math import sqrt
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from causalcast.lab.experiment import matches
+from causalcast.lab.experiment import Check, matches
 from causalcast.lab.metrics import PROBES
 from causalcast.lab.metrics.unsent import Unsent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.lab.experiment import Check
-    from causalcast.lab.sweeps.summary import Number, Summary, SummaryCell
+from causalcast.lab.sweeps.summary import Number, Summary, SummaryCell
 
 _STUDENT: Final = (
     12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228,

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+from collections.abc import Iterable, Sequence
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -18,8 +19,6 @@ from causalcast.lab.model.references import MEASUREMENT
 from causalcast.lab.works import WORKS, Work
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
     from causalcast.lab.experiment import Experiment, Plot
     from causalcast.lab.verdicts.compare import ComparedRow, PaperComparison
 

@@ -1,25 +1,17 @@
 """The answer of a sweep: a row for each protocol in each setting, with its main figures and their ratios."""
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from statistics import fmean
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from causalcast.lab.experiment import Scalar
+from causalcast.lab.experiment import Experiment, Scalar
 from causalcast.lab.metrics.unsent import Unsent
 from causalcast.lab.model.looks import setting_name, system_name
 from causalcast.lab.sweeps.lint import PARAMETER
-from causalcast.lab.sweeps.summary import MAIN_FIGURES, place_of
+from causalcast.lab.sweeps.summary import MAIN_FIGURES, Number, Summary, SummaryCell, place_of
 from causalcast.lab.verdicts.ratios import Ratio, bases_of, paired_ratio, settings_of
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.lab.experiment import Experiment
-    from causalcast.lab.sweeps.summary import Number, Summary, SummaryCell
 
 
 class MainFigure(msgspec.Struct, frozen=True):

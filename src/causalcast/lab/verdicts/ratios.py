@@ -3,22 +3,15 @@
 Two runs with one seed share their placement, roles and faults, so their ratio varies much less than either figure.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from math import exp, log
 from statistics import fmean
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from causalcast.lab.sweeps.summary import place_of
+from causalcast.lab.experiment import Scalar
+from causalcast.lab.sweeps.summary import Number, SummaryCell, place_of
 from causalcast.lab.verdicts.estimate import interval
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.lab.experiment import Scalar
-    from causalcast.lab.sweeps.summary import Number, SummaryCell
 
 
 class Ratio(msgspec.Struct, frozen=True):

@@ -5,8 +5,6 @@
 decide first, and then the patterns. Within each kind `deny` wins. What no line allows is forbidden.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from typing import Final

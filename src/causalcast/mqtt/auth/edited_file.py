@@ -7,20 +7,16 @@ All users can log in throughout, a new one can as soon as its line is there, and
 On Linux with a local disk, a draft also stays a draft while its writer has the file open, for at most `LONGEST_EDIT_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
 
 from causalcast import SecretError
 from causalcast.mqtt.auth.file_changes import FileChange, FileChanges
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 logger = logging.getLogger("causalcast")
 

@@ -5,19 +5,15 @@ old one. So on Linux the file's folder is also watched with inotify(7). Where th
 a network disk, a new inode with some content counts as a replacement.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
 import sys
 import weakref
+from collections.abc import Iterator
 from enum import Enum, auto
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+from pathlib import Path
+from typing import NamedTuple
 
 if sys.platform == "linux":
     from inotify_simple import INotify, flags

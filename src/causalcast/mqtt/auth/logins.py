@@ -3,25 +3,16 @@
 To detect a changed password, the node keeps the passwords of connected clients in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from causalcast.mqtt.auth.access import MqttLogin
-from causalcast.mqtt.connection import VERIFYING
+from causalcast.mqtt.auth.access import MqttAccess, MqttLogin
+from causalcast.mqtt.broker import MqttBroker
+from causalcast.mqtt.connection import VERIFYING, MqttConnection
 from causalcast.mqtt.limits import TAKEOVER_S
-from causalcast.mqtt.packets import PacketError, Reason
+from causalcast.mqtt.packets import ConnectRequest, PacketError, Reason
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.mqtt.auth.access import MqttAccess
-    from causalcast.mqtt.broker import MqttBroker
-    from causalcast.mqtt.connection import MqttConnection
-    from causalcast.mqtt.packets import ConnectRequest
 
 
 class MqttLogins:

@@ -4,17 +4,11 @@ It guarantees integrity (P1) and agreement (P2) among processes that do not cras
 message per member and broadcast, one hop.
 """
 
-from __future__ import annotations
+from typing import Any
 
-from typing import TYPE_CHECKING, Any
-
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.layers import Dissemination
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.layers import Membership
-    from causalcast.protocols.port import BroadcastMessage, Port
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols.layers import Dissemination, Membership
+from causalcast.protocols.port import BroadcastMessage, Port
 
 
 class Direct(Dissemination):

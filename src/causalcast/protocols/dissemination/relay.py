@@ -12,25 +12,18 @@ These stacks relay only after a suspicion because they are baselines, which must
 algorithms send when nothing fails.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.dissemination.direct import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.fixed_tcb_graph import TaggedMessage
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import Port, Timer, WireMessage
 
 KEPT_UNSTABLE: Final = (65_536, 64 * 2**20)
 """The most unstable messages and payload bytes kept per origin for relaying: as far as a sender can be ahead."""

@@ -11,15 +11,9 @@ because links and timers refer to these objects. Invariant: outside a replay, no
 There is one module for each protocol. `fixed_tcb` converts a process of the stack `tcb` to one of `tcb-dynamic`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from causalcast.protocols.earlier import locamu, overlay, tcb, vcube
-
-if TYPE_CHECKING:
-    from causalcast.protocols.releases import Release
-    from causalcast.protocols.stacks import StackProcess
+from causalcast.protocols.releases import Release
+from causalcast.protocols.stacks import StackProcess
 
 
 def change_rules(process: StackProcess, old: Release, new: Release) -> None:

@@ -7,15 +7,14 @@ of an unstable message. Such a *payloadless* message stays in the graph and is n
 gets it from its origin's link, as it would have before.
 """
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from causalcast.model import SnapshotError
-from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage, decode_state
+from causalcast.model import ProcessId, RawDot, Roster, SnapshotError
+from causalcast.protocols.ordering.fixed_tcb_graph import NodeState, Phantom, TaggedMessage, decode_state
+from causalcast.protocols.port import WireMessage
 from causalcast.protocols.stacks import ProcessState
 from causalcast.protocols.tcb.snapshots.snapshot import (
     DotNodeState,
@@ -29,13 +28,6 @@ from causalcast.protocols.tcb.state.membership_snapshot import EvictionsState, J
 from causalcast.protocols.tcb.state.phantoms import PhantomsState
 from causalcast.protocols.tcb.wire.digests import SUFFIXED_RUNS
 from causalcast.protocols.tcb.wire.messages import CONTROL, Carried, DottedMessage, HistoryState, Spoken
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from causalcast.model import ProcessId, RawDot, Roster
-    from causalcast.protocols.ordering.fixed_tcb_graph import NodeState
-    from causalcast.protocols.port import WireMessage
 
 
 def message_of(message: WireMessage, sender: ProcessId) -> WireMessage:

@@ -4,23 +4,16 @@ The stages by which a tree of 0.4.0 or 0.5.0 is upgraded are not here, but in `l
 are part of a node's stored state and of its frames, and they last beyond the replay.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId, Tag
 from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.locamu.messages import Copy
 from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 from causalcast.protocols.locamu.process import TreeOrdering
-from causalcast.protocols.locamu.routing import RoutedLoCaMu
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Tag
-    from causalcast.protocols.locamu.messages import Copy
-    from causalcast.protocols.locamu.routing import Route
-    from causalcast.protocols.releases import Release
-    from causalcast.protocols.stacks import StackProcess
+from causalcast.protocols.locamu.routing import Route, RoutedLoCaMu
+from causalcast.protocols.releases import Release
+from causalcast.protocols.stacks import StackProcess
 
 
 class EarlierOrdering(TreeOrdering, Earlier):

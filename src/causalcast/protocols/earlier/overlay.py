@@ -3,21 +3,14 @@
 They differ only with `printed=true`, where these releases departed from the published pseudocode.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from causalcast.model import ProcessId
 from causalcast.protocols.earlier.subclasses import Earlier, follow
 from causalcast.protocols.overlay.cptcast import CPTCast
-from causalcast.protocols.overlay.history.identity import identity
+from causalcast.protocols.overlay.history.identity import MessageId, identity
 from causalcast.protocols.overlay.plumtree import Plumtree
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.port import BroadcastMessage
-    from causalcast.protocols.releases import Release
-    from causalcast.protocols.stacks import StackProcess
+from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.releases import Release
+from causalcast.protocols.stacks import StackProcess
 
 
 class EarlierPlumtree(Plumtree, Earlier):

@@ -1,12 +1,9 @@
 """Switches an object to a subclass with an earlier release's rules for a replay, and back again afterwards."""
 
-from __future__ import annotations
-
 from functools import lru_cache
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
-if TYPE_CHECKING:
-    from causalcast.protocols.releases import Release
+from causalcast.protocols.releases import Release
 
 
 class Earlier:

@@ -1,12 +1,15 @@
 """The rules of `tcb-dynamic` before 0.12.0. Each docstring says how the earlier releases differ from today's."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
 from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.port import WireMessage
+from causalcast.protocols.releases import Release
+from causalcast.protocols.stacks import StackProcess
 from causalcast.protocols.tcb.delivery.paging import Paging
 from causalcast.protocols.tcb.delivery.repair import DotRepair, batch_of
 from causalcast.protocols.tcb.evictions import Evictions
@@ -17,16 +20,7 @@ from causalcast.protocols.tcb.multicast.wants import Wants
 from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.protocols.tcb.state.ledger import DotLedger
 from causalcast.protocols.tcb.votes import DepartedVoter, Votes
-from causalcast.protocols.tcb.wire.messages import Lacking, LeaveDot
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import WireMessage
-    from causalcast.protocols.releases import Release
-    from causalcast.protocols.stacks import StackProcess
-    from causalcast.protocols.tcb.wire.messages import Dotted, Have, PayloadId
+from causalcast.protocols.tcb.wire.messages import Dotted, Have, Lacking, LeaveDot, PayloadId
 
 _UNKNOWN: Final = DepartedVoter(None, may_vote=False)
 

@@ -1,23 +1,17 @@
 """The rules of VCube-PS before 0.12.0. They differ only in the parts of `vcube.recovery`."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from causalcast.model import Gap
 from causalcast.protocols.earlier.subclasses import Earlier, follow
+from causalcast.protocols.releases import Release
+from causalcast.protocols.stacks import StackProcess
+from causalcast.protocols.vcube.messages import Publication
 from causalcast.protocols.vcube.recovery.borrowing import Borrowing
 from causalcast.protocols.vcube.recovery.catch_up import CatchUp
 from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.recovery.repairer import Repairer
 from causalcast.protocols.vcube.recovery.reuse import ReuseWatch
+from causalcast.protocols.vcube.topic import PubSubTopic
 from causalcast.protocols.vcube.vcube_ps import VCubePS
-
-if TYPE_CHECKING:
-    from causalcast.model import Gap
-    from causalcast.protocols.releases import Release
-    from causalcast.protocols.stacks import StackProcess
-    from causalcast.protocols.vcube.messages import Publication
-    from causalcast.protocols.vcube.topic import PubSubTopic
 
 
 class EarlierReuseWatch(ReuseWatch, Earlier):

@@ -16,17 +16,11 @@ its near nodes still keep. If it has had that interest before, it may get one of
 Cost: the label on each message, and a row for each origin and label.
 """
 
-from __future__ import annotations
+from collections.abc import Mapping
 
-from typing import TYPE_CHECKING
-
+from causalcast.protocols.locamu.messages import Copy
+from causalcast.protocols.locamu.neighbourhood import TreeView
 from causalcast.protocols.locamu.shape import LABELLED, is_within, parent
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from causalcast.protocols.locamu.messages import Copy
-    from causalcast.protocols.locamu.neighbourhood import TreeView
 
 
 def origin_and_topic(copy: Copy) -> tuple[str, str]:

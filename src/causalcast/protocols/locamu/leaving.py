@@ -18,18 +18,12 @@ After that, hq.b may not leave until hq is back. If both leave at the same momen
 Source: ours. Cost: O(kept rows x near nodes) at worst, and O(kept rows) while an ancestor has all messages.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Iterable
 
-from typing import TYPE_CHECKING
-
+from causalcast.model import ProcessId
+from causalcast.protocols.locamu.messages import Row
+from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 from causalcast.protocols.locamu.shape import lineage
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.locamu.messages import Row
-    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 
 
 def _staying_ancestors(tree: Neighbourhood) -> list[ProcessId]:

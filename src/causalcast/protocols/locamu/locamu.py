@@ -37,25 +37,23 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
 from operator import attrgetter
 from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.locamu.labels import carries_label
 from causalcast.protocols.locamu.messages import Copy, Heard, PathCopy, Refresh, Row, Shed, Vouch, Vouched
+from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 from causalcast.protocols.locamu.shape import LABELLED, UP, between, fork, hops_to_scope, is_within, lineage, parent
+from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
     from causalcast.protocols.locamu.runs import RunPort
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 REPORT_NS: Final = 1_000_000_000
 KEPT_BYTES: Final = 256 * 2**20

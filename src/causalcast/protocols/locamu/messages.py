@@ -3,16 +3,12 @@
 Tags and the order of fields are the wire format, and journals store them too.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
+from causalcast.model import Roster
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import Roster
 
 Row: TypeAlias = tuple[str, str]
 """A *row*: the stream of one origin's messages in one topic, which are numbered from 1."""

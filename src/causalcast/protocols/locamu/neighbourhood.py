@@ -34,24 +34,28 @@ each node tells its near nodes. A stage never goes back.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, ClassVar, Literal
 
 import msgspec
 
-from causalcast.model import InvalidNameError, MembershipChanged, NotAMemberError, UnsupportedByStackError
-from causalcast.protocols.layers import Membership
+from causalcast.model import (
+    InvalidNameError,
+    MembershipChanged,
+    NotAMemberError,
+    ProcessId,
+    Roster,
+    UnsupportedByStackError,
+)
+from causalcast.protocols.layers import Directory, Membership
 from causalcast.protocols.locamu.messages import Children, Gone, Join, Stage, TreePosition, Welcome
 from causalcast.protocols.locamu.orphans import NAMED_BEYOND, Isolation
 from causalcast.protocols.locamu.shape import distance, is_sideways, is_within, layout, on_way, parent
+from causalcast.protocols.port import Port, WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.layers import Directory
     from causalcast.protocols.locamu.locamu import LoCaMu
-    from causalcast.protocols.port import Port, WireMessage
 
 
 class TreeView(msgspec.Struct, array_like=True):

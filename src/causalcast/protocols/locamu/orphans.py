@@ -9,16 +9,12 @@ For example, f is 0, and hq.a leaves while hq stays. If hq.a.x then publishes, i
 Source: ours. Cost: O(kept rows) once, and O(1) for each active row and timer afterwards.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
+from causalcast.protocols.locamu.messages import Row
 from causalcast.protocols.locamu.shape import HERE, LABELLED, UP, is_within
-
-if TYPE_CHECKING:
-    from causalcast.protocols.locamu.messages import Row
 
 NAMED_BEYOND: Final = 16
 """The most remaining nodes that a leaving node lists for its descendants, with its ancestors first."""

@@ -33,14 +33,15 @@ A subscription walks the rows and messages of its own topic only. A timer walks 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.locamu.locamu import UNKNOWN, LoCaMu
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols.locamu.locamu import UNKNOWN, LoCaMu, NearLink, Survey, TreeLog
 from causalcast.protocols.locamu.messages import (
     PATH_END,
     Admit,
@@ -53,21 +54,17 @@ from causalcast.protocols.locamu.messages import (
     Open,
     PathCopy,
     Quit,
+    Row,
     Shed,
     Want,
 )
+from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 from causalcast.protocols.locamu.row_index import RowIndex
 from causalcast.protocols.locamu.shape import distance, hops_to_scope, is_within, layout, parent
+from causalcast.protocols.port import Port, Timer, WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.locamu.locamu import NearLink, Survey, TreeLog
-    from causalcast.protocols.locamu.messages import Row
-    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
     from causalcast.protocols.locamu.runs import RunPort
-    from causalcast.protocols.port import Port, Timer, WireMessage
 
 RECALLED_ROWS: Final = 1_024
 """The approximate number of stream counters that a node remembers of the topics that it has most recently left."""

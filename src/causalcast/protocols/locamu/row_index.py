@@ -4,13 +4,8 @@
 and is not stored.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from causalcast.protocols.locamu.locamu import TreeLog
-    from causalcast.protocols.locamu.messages import Row
+from causalcast.protocols.locamu.locamu import TreeLog
+from causalcast.protocols.locamu.messages import Row
 
 
 class RowIndex:

@@ -6,19 +6,14 @@ which is what a replay of the journal does. `broadcast_run` is the same for a pu
 Nothing on the wire marks a run.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
+from causalcast.model import Message, ProcessId
 from causalcast.protocols.locamu.messages import Copy, PathCopy
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from causalcast.model import Message, ProcessId
-    from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import WireMessage
 
 LEAST_RUN: Final = 4
 """The fewest consecutive messages to process as a batch. Fewer are cheaper to process one by one."""

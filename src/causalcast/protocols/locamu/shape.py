@@ -3,17 +3,11 @@
 Two paths tell their distance and who lies between them, so no node needs a map of the tree.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
-from causalcast.model import InvalidNameError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.model import ProcessId
+from causalcast.model import InvalidNameError, ProcessId
 
 Path: TypeAlias = str
 

@@ -1,16 +1,10 @@
 """Static full membership: everyone is known from the start, and stays."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
-from typing import TYPE_CHECKING
-
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.layers import Membership
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port
+from causalcast.protocols.port import Port
 
 
 class StaticMembership(Membership):

@@ -4,8 +4,6 @@
 whose members join and leave, is `causalcast.protocols.tcb`.
 """
 
-from __future__ import annotations
-
 from causalcast.protocols.ordering.base import Ordering
 from causalcast.protocols.ordering.cbcast import CBCAST
 from causalcast.protocols.ordering.fixed_tcb import TCB

@@ -15,21 +15,15 @@ Departure from the thesis: a blocked message is indexed by one dot that it lacks
 delivered. So no delivery scans the queue, and a message moves at most once per member.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 import msgspec
 
-from causalcast.model import Delivered, Message, ProtocolViolationError, Tag
+from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, Roster, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.meter import Meter
-from causalcast.protocols.port import BroadcastMessage, CarriedMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Timer
 
 
 class VectorMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=3):

@@ -45,13 +45,14 @@ Departures from the thesis:
   back along the edges, once per member. Vectors are packed (see `lanes`), so both cost few operations.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from itertools import compress, repeat
 from operator import attrgetter, lt, not_
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
-from causalcast.model import Delivered, Message, ProtocolViolationError, RawDot, Stable, Tag
+from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, RawDot, Stable, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.fixed_tcb_graph import (
     DELIVERED,
     RECEIVED,
@@ -72,14 +73,7 @@ from causalcast.protocols.ordering.fixed_tcb_graph import (
 from causalcast.protocols.ordering.idle import Idle
 from causalcast.protocols.ordering.lanes import Lanes, Minima, narrowest
 from causalcast.protocols.ordering.meter import Meter
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import Event, ProcessId
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer
+from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
 PHANTOM_TIMER: Final = "tcb.phantom"
 

@@ -15,17 +15,12 @@ dot has left its graph. To make such tags, the vector of a delivered message is 
 it. Nobody sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols.ordering.fixed_tcb import TCB
-from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, TaggedMessage
-
-if TYPE_CHECKING:
-    from causalcast.protocols.ordering.fixed_tcb_graph import GraphNode
-    from causalcast.protocols.port import BroadcastMessage
+from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, GraphNode, TaggedMessage
+from causalcast.protocols.port import BroadcastMessage
 
 
 class TCBDelivery(TCB):

@@ -4,20 +4,14 @@ The other `fixed_tcb` modules and `protocols.tcb` build on these definitions. Ta
 format and the stored format.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 import msgspec
 
-from causalcast.model import RawDot, Tag
+from causalcast.model import RawDot, Roster, Tag
+from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from causalcast.model import Roster
-    from causalcast.protocols.ordering.lanes import Lanes
 
 SLOT, RECEIVED, DELIVERED, STABLE = range(4)
 STAGE_NAMES: Final = ("slt", "rcv", "dlv", "stb")

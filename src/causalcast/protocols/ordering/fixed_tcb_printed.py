@@ -31,11 +31,12 @@ Departures from the thesis, which has these mistakes (see the errata):
 * A phantom waits until its context and its sender's earlier messages are delivered.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
-from causalcast.model import Delivered, Message, ProtocolViolationError, Stable, Tag
+from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, RawDot, Stable, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.fixed_tcb_graph import (
     DELIVERED,
     RECEIVED,
@@ -47,14 +48,7 @@ from causalcast.protocols.ordering.fixed_tcb_graph import (
 )
 from causalcast.protocols.ordering.idle import Idle
 from causalcast.protocols.ordering.meter import Meter
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import Event, ProcessId, RawDot
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer
+from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
 PHANTOM_TIMER: Final = "tcb.phantom"
 WORD_BITS: Final = 64

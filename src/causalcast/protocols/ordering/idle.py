@@ -1,11 +1,8 @@
 """The timer for phantoms, by which an idle member acknowledges messages for causal stability (Younes 2023, 5.4)."""
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import Port, Timer
 
 PHANTOM_DELAY_NS: Final = 50_000_000
 """How long an idle member of a small group waits before it acknowledges consumed messages with a phantom."""

@@ -10,18 +10,14 @@ Source of the technique: Knuth, The Art of Computer Programming, volume 4A, sect
 Among 128 members a message has about 80 predecessors, and joining their vectors would otherwise dominate its cost.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from sys import byteorder
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.protocols.ordering.meter import Meter
+from causalcast.protocols.ordering.meter import Meter
 
 _FORMATS: Final = {8: "B", 16: "H", 32: "I", 64: "Q"}
 

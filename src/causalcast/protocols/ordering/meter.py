@@ -1,7 +1,5 @@
 """A counter for the work that an ordering layer spends on delivery and stability decisions."""
 
-from __future__ import annotations
-
 
 class Meter:
     """A running count of operations: words of metadata that a delivery or stability decision looked at.

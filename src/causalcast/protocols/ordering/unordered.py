@@ -5,21 +5,15 @@ other members' messages, so no stack with this ordering promises P4. Per message
 count per member, and the counters above the first gap.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 import msgspec
 
-from causalcast.model import Message, ProtocolViolationError, Tag
+from causalcast.model import Event, Message, ProcessId, ProtocolViolationError, Roster, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.meter import Meter
-from causalcast.protocols.port import BroadcastMessage, CarriedMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Timer
 
 
 class PlainMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=4):

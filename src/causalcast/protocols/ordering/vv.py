@@ -20,18 +20,14 @@ Departure from the thesis: a duplicate is recognised by its counter. The thesis 
 24 of 7), so it mistakes a message that overtook an earlier message for that message, which it then drops.
 """
 
-from __future__ import annotations
-
 from operator import gt
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from causalcast.model import Message, ProtocolViolationError, Tag, UnsupportedByStackError
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.cbcast import CBCAST, VectorMessage
-
-if TYPE_CHECKING:
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import BroadcastMessage, Port
+from causalcast.protocols.port import BroadcastMessage, Port
 
 
 class TwoVectorMessage(VectorMessage, frozen=True, array_like=True, gc=False, tag=5):

@@ -26,24 +26,17 @@ Departures from the thesis:
   sender broadcast before it is delivered here; the latest phantom of each member is kept until then.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from operator import itemgetter
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
-from causalcast.model import Delivered
+from causalcast.model import Delivered, Event, ProcessId, Tag
+from causalcast.protocols.dissemination import Direct
+from causalcast.protocols.membership import StaticMembership
 from causalcast.protocols.ordering.cbcast import VectorMessage
 from causalcast.protocols.ordering.idle import Idle
 from causalcast.protocols.ordering.vv import VV, ClassicalVV, TwoVectorMessage
-from causalcast.protocols.port import BroadcastMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import Event, ProcessId, Tag
-    from causalcast.protocols.dissemination import Direct
-    from causalcast.protocols.membership import StaticMembership
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
 PHANTOM_TIMER: Final = "vv.phantom"
 

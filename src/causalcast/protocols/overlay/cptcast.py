@@ -57,26 +57,20 @@ trip. Both sides then drop from their queues what both have. Otherwise a group o
 flooding at a few dozen messages a second.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from typing import ClassVar, Final
 
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.history.identity import MessageId
 from causalcast.protocols.overlay.history.ledger import payload_bytes
+from causalcast.protocols.overlay.history.retention import Retention
+from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import LabelledMessage, PathMessage
 from causalcast.protocols.overlay.prc import PRC, Ack
 from causalcast.protocols.overlay.pruning import PRUNING_TIMER, Pruning
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.overlay.history.retention import Retention
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.overlay.safelinks import Opening, RunPort
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.overlay.safelinks import Opening, RunPort
+from causalcast.protocols.port import Port, Timer, WireMessage
 
 TIMEOUT_MS: Final = 500
 """The default wait for an announced message before it is requested from its first announcer (TIMEOUT1).
@@ -93,7 +87,7 @@ BACKLOG: Final = 1024
 ORIGINS_SAID: Final = 128
 """The most per-origin counts in one announcement, so that it fits the smallest frame."""
 
-Queue: TypeAlias = "dict[MessageId | WireMessage, WireMessage]"
+type Queue = dict[MessageId | WireMessage, WireMessage]
 """A link's ordered queue of unsent messages. Payloads are keyed by their ids, control messages by themselves."""
 
 MISSING_TIMER: Final = "cptcast.missing"

@@ -15,21 +15,15 @@ Departures from the print: a message does not go back to whom it came from; `rec
 grows.
 """
 
-from __future__ import annotations
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Retention
 from causalcast.protocols.overlay.history.seen import Seen
+from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import PathMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
-
+from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 AGE_TIMER: Final = "flood.age"
 

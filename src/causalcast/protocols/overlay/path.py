@@ -10,23 +10,26 @@ application, consumed or not. So more than the application has seen may count as
 from the right order.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping
 from itertools import count, repeat
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
-from causalcast.model import Delivered, Message, ProtocolViolationError, Roster, Subscribed, Tag, Unsubscribed
+from causalcast.model import (
+    Delivered,
+    Event,
+    Message,
+    ProcessId,
+    ProtocolViolationError,
+    Roster,
+    Subscribed,
+    Tag,
+    Unsubscribed,
+)
+from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.ordering import Ordering
-from causalcast.protocols.port import BroadcastMessage, CarriedMessage
+from causalcast.protocols.overlay.membership.partial_view import Overlay
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Timer
 from causalcast.protocols.topics import check_topic
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from causalcast.model import Event, ProcessId
-    from causalcast.protocols.layers import Dissemination
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.port import Port, Timer
 
 
 class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=110):

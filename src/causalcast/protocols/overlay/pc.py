@@ -33,23 +33,15 @@ broadcast; the pong goes straight back. Departures from the print:
 * `received` is a count per origin: links are FIFO and carry every message, so there are no gaps.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator
+from typing import ClassVar
 
-from typing import TYPE_CHECKING, ClassVar
-
-from causalcast.model import UnsupportedByStackError
+from causalcast.model import ProcessId, UnsupportedByStackError
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Retention
+from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import LabelledMessage, PathMessage
-from causalcast.protocols.overlay.safelinks import BUFFER, MAX_ATTEMPTS, Along, SafeLinks
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.overlay.safelinks import Opening, RunPort
-    from causalcast.protocols.port import Port
+from causalcast.protocols.overlay.safelinks import BUFFER, MAX_ATTEMPTS, Along, Opening, RunPort, SafeLinks
+from causalcast.protocols.port import Port, WireMessage
 
 
 class Pong(WireMessage, frozen=True, array_like=True, gc=False, tag=130):

@@ -25,23 +25,15 @@ backlog of a new neighbour in parts that no frame limit minds. Unless `printed`,
 message alone (see `pruning`), and what is announced over a link of the tree is asked for at once.
 """
 
-from __future__ import annotations
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.overlay.history.identity import identity
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols.layers import Dissemination, Membership
+from causalcast.protocols.overlay.history.identity import MessageId, identity
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Kept, Retention
 from causalcast.protocols.overlay.history.seen import Seen
 from causalcast.protocols.overlay.pruning import PRUNING_TIMER, Pruning
-from causalcast.protocols.port import BroadcastMessage, WireMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.layers import Membership
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 TIMEOUT_MS: Final = 500
 """The default wait for an announced message before it is requested from its first announcer (TIMEOUT1).

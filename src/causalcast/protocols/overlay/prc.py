@@ -38,26 +38,18 @@ Other departures: messages carry dots, not timestamps; an abandoned exchange is 
 number; REDISCOVERY goes straight to the opener; B_beta travels message by message behind the mark.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Callable
+from typing import ClassVar
 
 import msgspec
 
-from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Retention
+from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import LabelledMessage, PathMessage
-from causalcast.protocols.overlay.safelinks import MAX_WAYS, Along, SafeLinks
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.overlay.history.retention import Retention
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.overlay.safelinks import Opening
-    from causalcast.protocols.port import Port
+from causalcast.protocols.overlay.safelinks import MAX_WAYS, Along, Opening, SafeLinks
+from causalcast.protocols.port import Port, WireMessage
 
 
 class Begin(WireMessage, frozen=True, array_like=True, gc=False, tag=131):

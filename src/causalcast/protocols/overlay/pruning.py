@@ -22,16 +22,12 @@ and a timer while messages come.
 The price of ranks is that a new link carries duplicates for a second or two.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.port import Port
+from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.protocols.port import Port
 
 PRUNING_TIMER: Final = "pruning.period"
 

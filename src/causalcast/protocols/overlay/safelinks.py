@@ -37,6 +37,7 @@ of their messages gives its state, and then the other side if they still differ.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
@@ -47,16 +48,13 @@ from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.overlay.history.archiving_ledger import LISTED_ORIGINS, ArchivingLedger
 from causalcast.protocols.overlay.history.ledger import Ledger
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Retention
+from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.overlay.path import LabelledMessage, PathMessage
 from causalcast.protocols.overlay.search import SEARCH_TIMER, Found, Help, Search, Seek
-from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
     from causalcast.protocols.overlay.history.archive import CountArchive, StagedCounts
-    from causalcast.protocols.overlay.membership.partial_view import Overlay
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer
 
 LINK_TIMER: Final = "link.open"
 AGE_TIMER: Final = "link.age"

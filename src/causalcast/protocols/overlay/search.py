@@ -19,18 +19,12 @@ knows.
 A search that `floods` has no limit of hops, as printed. It costs up to four messages for each link of the overlay.
 """
 
-from __future__ import annotations
+from collections.abc import Collection
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from causalcast.model import ProcessId
 from causalcast.protocols.overlay.membership.partial_view import without_loops
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port
+from causalcast.protocols.port import Port, WireMessage
 
 FEW_ORIGINS: Final = 1_000
 """The fewest active origins for which a route search is cheaper than asking the new neighbour for its counts."""

@@ -4,8 +4,6 @@ These stacks serve groups that are too large for a member to know all others. Th
 and their metadata for each message has a constant size.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -35,27 +35,26 @@ becomes stable once a member has crashed.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from causalcast.model import MembershipChanged
+from causalcast.model import MembershipChanged, ProcessId, RawDot
 from causalcast.protocols.tcb.delivery.repair import batch_of
 from causalcast.protocols.tcb.state.members import EVICTED, PRESENT, OpenEviction
 from causalcast.protocols.tcb.state.membership_snapshot import EvictionsState
 from causalcast.protocols.tcb.wire.messages import (
     Carried,
+    Dotted,
     EvictDot,
     JoinDot,
+    Transfer,
     TransferredEviction,
     column_of,
     member_of,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
-
-    from causalcast.model import ProcessId, RawDot
     from causalcast.protocols.tcb.membership import DotMembership
-    from causalcast.protocols.tcb.wire.messages import Dotted, Transfer
 
 REPORT_TIMER: Final = "tcb-dynamic.report"
 REPORT_NS: Final = 1_000_000_000

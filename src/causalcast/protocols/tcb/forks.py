@@ -23,23 +23,16 @@ Cost: O(members) for a summary and for examining it, counting the forgotten memb
 Neither member could judge the other, since it knows the other's digests only at the ends of the other's columns.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from enum import Enum
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from causalcast.model import Gap
+from causalcast.model import Gap, ProcessId
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import MemberTable
 from causalcast.protocols.tcb.wire.digests import Fate, first_divergence, run_at
 from causalcast.protocols.tcb.wire.messages import CONTROL, Runs, member_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.members import MemberTable
 
 
 class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):

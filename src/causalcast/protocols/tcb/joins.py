@@ -32,15 +32,20 @@ that is concurrent with them.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, cast
 
-from causalcast.model import ProtocolViolationError, StateTransferError
+from causalcast.model import ProcessId, ProtocolViolationError, RawDot, StateTransferError
+from causalcast.protocols.layers import Directory
+from causalcast.protocols.port import WireMessage
 from causalcast.protocols.tcb.delivery.repair import batch_of
 from causalcast.protocols.tcb.snapshots.transfer import ahead_of_application, check_transfer, install_ledger
 from causalcast.protocols.tcb.state.members import INSTALLED, PRESENT, PeerRecord
-from causalcast.protocols.tcb.state.membership_snapshot import JoinsState
+from causalcast.protocols.tcb.state.membership_snapshot import AnyMessage, JoinsState
 from causalcast.protocols.tcb.wire.messages import (
     Carried,
+    DotNode,
+    Dotted,
     DottedMessage,
     JoinDot,
     JoinRequest,
@@ -57,14 +62,7 @@ from causalcast.protocols.tcb.wire.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.layers import Directory
-    from causalcast.protocols.port import WireMessage
     from causalcast.protocols.tcb.membership import DotMembership
-    from causalcast.protocols.tcb.state.membership_snapshot import AnyMessage
-    from causalcast.protocols.tcb.wire.messages import DotNode, Dotted
 
 PAGES_AT_ONCE: Final = 4
 """The most backlog pages of unstable messages that one message to a joiner carries."""

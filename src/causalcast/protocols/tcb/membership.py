@@ -25,16 +25,18 @@ Departures from the thesis; `docs/research/errata.md` has the reasons:
 * Evictions, votes and repair are ours.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Sequence
+from typing import ClassVar
 
-from typing import TYPE_CHECKING, ClassVar
-
-from causalcast.model import MembershipChanged, NotAMemberError, Roster
+from causalcast.model import MembershipChanged, NotAMemberError, ProcessId, Roster
 from causalcast.protocols.layers import Membership
+from causalcast.protocols.port import Port, Timer, WireMessage
 from causalcast.protocols.tcb.delivery.outbox import EventOutbox
 from causalcast.protocols.tcb.delivery.repair import REPAIR_TIMER, DotRepair
 from causalcast.protocols.tcb.evictions import REPORT_TIMER, Evictions
 from causalcast.protocols.tcb.joins import Joins
+from causalcast.protocols.tcb.multicast.layer import Multicast
+from causalcast.protocols.tcb.ordering import TCBOrdering
 from causalcast.protocols.tcb.state.ledger import DotLedger
 from causalcast.protocols.tcb.state.members import (
     INSTALLED,
@@ -77,14 +79,6 @@ from causalcast.protocols.tcb.wire.messages import (
     Welcome,
     columns_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port, Timer, WireMessage
-    from causalcast.protocols.tcb.multicast.layer import Multicast
-    from causalcast.protocols.tcb.ordering import TCBOrdering
 
 
 class DotMembership(Membership):

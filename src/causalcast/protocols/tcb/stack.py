@@ -3,8 +3,6 @@
 It states the stack's layers, wire messages, guarantees and costs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast.protocols.dissemination import Direct

@@ -9,24 +9,18 @@ To simulate a baseline, name it as `causalcast.protocols.tree.baselines:GROUP_VE
 `locamu(children=3)` changes its fan-out.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.locamu.messages import Copy
+from causalcast.protocols.locamu.messages import Copy, Row
 from causalcast.protocols.locamu.neighbourhood import FixedTree
 from causalcast.protocols.locamu.process import TreeOrdering, TreeStack
 from causalcast.protocols.locamu.shape import distance, hops_to_scope, layout
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.locamu.messages import Row
-    from causalcast.protocols.port import BroadcastMessage, Port
+from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
 
 
 class WholeTree(FixedTree):

@@ -21,20 +21,15 @@ Messages only move away from their origin, so a crash can leave the survivors wi
 leaves out garbage collection, and so does this module: a node keeps every message.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias
 
+from causalcast.model import ProcessId
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.locamu.messages import Copy
 from causalcast.protocols.locamu.shape import distance, hops_to_scope, on_way
-from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
 from causalcast.protocols.tree.baselines import WholeTree, laboratory_stack
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import BroadcastMessage, Port
 
 Numbers: TypeAlias = dict[str, dict[str, int]]
 """Sequence numbers by source and target. Rows are shared between messages, and never changed."""

@@ -7,17 +7,12 @@ publishers share a counter.
 Barriers and counters name a publisher by its *column*: its suffix and its slot. An initial member's column is its slot.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError, Roster
 from causalcast.model.roster import SUFFIX_BITS
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Roster
 
 SLOT_BITS: Final = 20
 SLOT_MASK: Final = (1 << SLOT_BITS) - 1

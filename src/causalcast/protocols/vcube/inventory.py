@@ -3,20 +3,14 @@
 The host gets an `Inventory` from `VCubePS.inventory`, for its status and to decide whether it can close without a loss.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Iterator, Mapping
 
-from typing import TYPE_CHECKING
-
+from causalcast.model import ProcessId
 from causalcast.protocols.vcube.messages import Publication
+from causalcast.protocols.vcube.recovery.expiry import LeftTopic
+from causalcast.protocols.vcube.topic import PubSubTopic
+from causalcast.protocols.vcube.topology.membership import VCube
 from causalcast.protocols.vcube.topology.waves import members_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.vcube.recovery.expiry import LeftTopic
-    from causalcast.protocols.vcube.topic import PubSubTopic
-    from causalcast.protocols.vcube.topology.membership import VCube
 
 
 class Inventory:

@@ -4,23 +4,17 @@ Tags and the order of fields are the wire format, and journals store them too. A
 which raise `ProtocolViolationError` for a message that no correct member sends.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
 from hashlib import blake2b
 from itertools import repeat
 from operator import attrgetter, itemgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
-from causalcast.model import Message, ProtocolViolationError, Tag
+from causalcast.model import Message, ProcessId, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
 from causalcast.protocols.topics import MAX_TOPIC_BYTES
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, columns_of, origin_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId, Roster
 
 PUB: Final = 0
 SUB: Final = 1

@@ -4,22 +4,16 @@ Other stacks run one process for each topic. Here, `TopicProcess` and `TopicOrde
 that one layer, and keep no state.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Protocol, cast
 
-from typing import TYPE_CHECKING, ClassVar, Protocol, cast
-
-from causalcast.model import ProtocolViolationError
+from causalcast.model import Event, ProcessId, ProtocolViolationError, Roster, Tag
+from causalcast.protocols.layers import Dissemination, Membership
+from causalcast.protocols.ordering import Ordering
+from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
 from causalcast.protocols.stacks import Stack, StackProcess
 from causalcast.protocols.vcube.messages import Publication
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.model import Event, ProcessId, Roster, Tag
-    from causalcast.protocols.layers import Dissemination, Membership
-    from causalcast.protocols.ordering import Ordering
-    from causalcast.protocols.port import BroadcastMessage, Port, Timer, WireMessage
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.membership import VCube
 
 
 class TopicLayer(Protocol):

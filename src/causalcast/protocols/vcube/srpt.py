@@ -24,34 +24,30 @@ With `acknowledge`, as in the authors' simulator, a node of the tree acknowledge
 Nothing waits for that; it doubles the load on the send queues, which the experiments with many messages measure.
 """
 
-from __future__ import annotations
-
 import zlib
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from causalcast.model import (
     Delivered,
+    Event,
     Message,
     NotAMemberError,
+    ProcessId,
     ProtocolViolationError,
+    Roster,
     Subscribed,
     Tag,
     TopicError,
     Unsubscribed,
 )
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.port import CarriedMessage, WireMessage
+from causalcast.protocols.port import CarriedMessage, Port, WireMessage
 from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
 from causalcast.protocols.vcube.messages import PUB, SUB, UNS, check_number, check_topic, set_of, slot_of
 from causalcast.protocols.vcube.topology.hypercube import cluster, dimension, everyone, first_child
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.membership import VCube
 
 
 class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):

@@ -3,13 +3,11 @@
 The classes here bind the trees of `broadcast` to the wire messages of each ordering.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 
 from causalcast.protocols.ordering.fixed_tcb import TCB
-from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage  # noqa: TC001 - msgspec reads the annotation
+from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage
 from causalcast.protocols.stacks import Stack
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
 from causalcast.protocols.vcube.broadcast.aggregating_tree import AggregatingSingleTree, Packet

@@ -8,14 +8,14 @@ Except on `vcube-ps`, a member comes back only with its journal. Its messages ar
 messages refer to these numbers.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.ordering.fixed_tcb import TCB
+from causalcast.protocols.port import Port
 from causalcast.protocols.stacks import Stack, StackProcess
 from causalcast.protocols.topics import any_of
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
@@ -29,10 +29,6 @@ from causalcast.protocols.vcube.topic import PubSubTopic, Stage
 from causalcast.protocols.vcube.topology.diagnosis import DiagnosedVCube
 from causalcast.protocols.vcube.topology.waves import Key, Wave, Waves
 from causalcast.protocols.vcube.vcube_ps import VCubePS
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port
 
 Pair = tuple[int, int]
 

@@ -6,6 +6,7 @@ code that looks it up.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from causalcast.model import TopicError
@@ -15,11 +16,9 @@ from causalcast.protocols.vcube.recovery.agenda import Agenda
 from causalcast.protocols.vcube.recovery.expiry import LeftTopic
 from causalcast.protocols.vcube.topic import PubSubTopic
 from causalcast.protocols.vcube.topology.hypercube import everyone
+from causalcast.protocols.vcube.topology.membership import VCube
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 

@@ -3,12 +3,7 @@
 `VCubePS` increments them, and the laboratory's probes read them. They influence no decision, and are not stored.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from causalcast.protocols.vcube.topology.waves import SentTally
+from causalcast.protocols.vcube.topology.waves import SentTally
 
 
 class PubSubTally:

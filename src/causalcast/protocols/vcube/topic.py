@@ -9,26 +9,20 @@ Source: de Araujo 2019, section 5.5.1 and algorithm 4 (UPDATE, CHECKDELIVERY, CH
 * A waiting publication is indexed by one missing cause, so a delivery does not scan all waiting publications.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import islice
 from operator import attrgetter, lt
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
 
+from causalcast.model import ProcessId, Tag
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, Counters, is_notice
-from causalcast.protocols.vcube.messages import SUB
+from causalcast.protocols.vcube.messages import SUB, Publication
 from causalcast.protocols.vcube.recovery.repair import Repair
+from causalcast.protocols.vcube.topology.membership import VCube
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from causalcast.model import ProcessId, Tag
-    from causalcast.protocols.vcube.messages import Publication
-    from causalcast.protocols.vcube.topology.membership import VCube
-
-Operation: TypeAlias = "Publication | int"
+type Operation = Publication | int
 """A queued request of the application: a publication, a subscribe (SUB) or an unsubscribe (UNS)."""
 
 RETAINED: Final = 1_024

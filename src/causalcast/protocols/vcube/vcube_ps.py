@@ -42,13 +42,22 @@ the memory budget. This module only calls those parts: on a suspicion, for their
 publication.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from itertools import count, islice, repeat
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
-from causalcast.model import Delivered, MembershipChanged, ProtocolViolationError, Subscribed, Tag, Unsubscribed
+from causalcast.model import (
+    Delivered,
+    Event,
+    MembershipChanged,
+    ProcessId,
+    ProtocolViolationError,
+    Subscribed,
+    Tag,
+    Unsubscribed,
+)
 from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.port import Port, WireMessage
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, column_of, first_notice, origin_of
 from causalcast.protocols.vcube.inventory import Inventory
 from causalcast.protocols.vcube.messages import (
@@ -64,6 +73,7 @@ from causalcast.protocols.vcube.messages import (
     Missed,
     Notice,
     Publication,
+    PublicationKeys,
     Since,
     chain_of_messages,
     chain_of_tags,
@@ -87,17 +97,8 @@ from causalcast.protocols.vcube.table import TopicTable
 from causalcast.protocols.vcube.tally import PubSubTally
 from causalcast.protocols.vcube.topic import PubSubTopic, Stage
 from causalcast.protocols.vcube.topology.hypercube import everyone
-from causalcast.protocols.vcube.topology.waves import Wave, Waves, members_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import Event, ProcessId
-    from causalcast.protocols.port import Port, WireMessage
-    from causalcast.protocols.vcube.messages import PublicationKeys
-    from causalcast.protocols.vcube.topology.membership import VCube
-    from causalcast.protocols.vcube.topology.waves import Key
-
+from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.waves import Key, Wave, Waves, members_of
 
 WAVE_PUBLICATIONS: Final = 256
 """The most publications in one batch, unless `wave_length` is given."""

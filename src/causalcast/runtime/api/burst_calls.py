@@ -5,21 +5,16 @@ of an ordinary call's cost is its task and its iterations of the event loop. So 
 event loop answers call after call, and blocks in between.
 """
 
-from __future__ import annotations
-
+import asyncio
 import contextvars
 import threading
 import time
 from collections import deque
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from causalcast.runtime.limits import COALESCE_S, TURN_S
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Coroutine
-
 
 WRITTEN_CALLS: Final = 16
 """How many sends after a pause are not treated as a burst. `SyncBus` writes these sends without delay."""

@@ -1,18 +1,13 @@
 """This module decides whether a `leave`, or the `close` of a member without a journal, reports a loss as an error."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from causalcast.model import LastHolderError
+from causalcast.runtime.hosts.base import BaseHost
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.port_probes import PROBE_PAUSE_S, PortProbes
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.address import Address
 
 
 async def undeliverable_error(host: BaseHost, seconds: float, *, only_own: bool) -> LastHolderError | None:

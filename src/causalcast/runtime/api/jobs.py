@@ -4,15 +4,11 @@ Most such work never waits. `asyncio.run_coroutine_threadsafe` takes three itera
 future with a condition variable. A job starts its task eagerly, and lets the caller choose how to be woken.
 """
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, cast
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from concurrent.futures import Future
+from typing import cast
 
 
 class Job[T]:

@@ -1,22 +1,16 @@
 """The link trace is a file with a row for each frame that a member sends or receives, see `open(link_trace=...)`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
-from typing import TYPE_CHECKING
+import os
 
+from causalcast.model import Roster
+from causalcast.protocols import Stack
 from causalcast.protocols.link_rows import LinkRows
 from causalcast.runtime.api.tracing import open_sink
+from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.limits import TRACE_FLUSH_S
-
-if TYPE_CHECKING:
-    import os
-
-    from causalcast.model import Roster
-    from causalcast.protocols import Stack
-    from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.trace import TraceEvent
+from causalcast.trace import TraceEvent
 
 
 class LinkTrace:

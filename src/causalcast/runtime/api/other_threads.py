@@ -1,14 +1,10 @@
 """Reading a member's state from any thread, as a health check in a framework's worker thread does."""
 
-from __future__ import annotations
-
+import asyncio
+from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
+from typing import Final
 
 LOOP_ANSWER_S: Final = 0.25
 """How long another thread waits for the event loop to read the state."""

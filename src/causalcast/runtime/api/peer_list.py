@@ -1,21 +1,14 @@
 """This module turns `peers` into a `join` list for the overlays and LoCaMu, whose members can enter only by joining."""
 
-from __future__ import annotations
-
+from collections.abc import Collection
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-from causalcast.model import InvalidNameError
+from causalcast.model import InvalidNameError, ProcessId
+from causalcast.protocols import Stack
 from causalcast.protocols.locamu.process import TreeStack
 from causalcast.protocols.locamu.shape import parent
+from causalcast.runtime.hosts.settings import Settings
 from causalcast.runtime.limits import GRACE_S
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Stack
-    from causalcast.runtime.hosts.settings import Settings
 
 
 def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:

@@ -1,18 +1,13 @@
 """`PrivateLoop` is an event loop in a thread of its own. Every blocking wrapper runs on one."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, TypeAlias
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-_Running: TypeAlias = "tuple[asyncio.AbstractEventLoop | None, asyncio.Task[object] | None]"
+type _Running = tuple[asyncio.AbstractEventLoop | None, asyncio.Task[object] | None]
 
 
 def _swap_running(new: _Running) -> _Running:

@@ -4,15 +4,12 @@ None of these cases is an error: workers may share one iteration on purpose, a s
 that only sends may want the membership events. So each case is logged once, and the iteration continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-if TYPE_CHECKING:
-    from causalcast.runtime.api.topic_queues import TopicQueue
-    from causalcast.runtime.hosts.base import BaseHost
+from causalcast.runtime.api.topic_queues import TopicQueue
+from causalcast.runtime.hosts.base import BaseHost
 
 SUBSCRIBING_S: Final = 1.0
 """How long a topic may be iterated without a subscription before a warning. Programs often start iterating first."""

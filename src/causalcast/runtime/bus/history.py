@@ -9,15 +9,11 @@ all 50, so the dashboard's return causes no gap. Had it published to `totals` me
 would get a gap.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.model import ProcessId, Tag
+from causalcast.model import ProcessId, Tag
 
 ENTRIES: Final = 4096
 """The most pairs of origin and topic whose last message is remembered, and the most origins of dropped pairs."""

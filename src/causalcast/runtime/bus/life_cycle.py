@@ -1,7 +1,5 @@
 """The life cycle of a bus, with all its transitions."""
 
-from __future__ import annotations
-
 import asyncio
 from enum import Enum, auto
 from typing import Final

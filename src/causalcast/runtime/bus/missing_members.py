@@ -19,22 +19,16 @@ second bus to close cannot tell those members from dead ones, so an error would 
 a warning instead.
 """
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
-from causalcast.model import MembershipChanged
+from causalcast.model import MembershipChanged, ProcessId
 from causalcast.model.roster import member_name
+from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.limits import MISSED_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.port_probes import PortProbes
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.port_probes import PortProbes
 
 MAX_MISSING: Final = 64
 """The most evicted members, and the most unreachable members, that a bus remembers. The latest are kept."""

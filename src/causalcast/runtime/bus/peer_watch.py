@@ -1,24 +1,20 @@
 """`PeerWatch` passes the results of handshakes, suspicions and port probes to a bus's `Fence` and `Suspects`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import MembershipChanged, ProcessId
 from causalcast.model.roster import member_name
+from causalcast.runtime.bus.fence import Fence
 from causalcast.runtime.bus.suspects import RETURN_S, Suspects
+from causalcast.runtime.bus.topics import TopicTable
+from causalcast.runtime.hosts.base import BaseHost
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import BusClocks
 from causalcast.runtime.transport.port_probes import PROBED_PORTS, PortProbes
-
-if TYPE_CHECKING:
-    from causalcast.model import MembershipChanged, ProcessId
-    from causalcast.runtime.bus.fence import Fence
-    from causalcast.runtime.bus.topics import TopicTable
-    from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.frames import BusClocks
 
 PRESUMED_MEMBERS: Final = 8
 """The most members of its address book that a bus suspects when it has lost its last neighbour in an overlay."""

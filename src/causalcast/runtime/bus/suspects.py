@@ -19,8 +19,6 @@ gets a gap soon after it meets the first successor. If two of ten members are ki
 This class is pure. `tests/runtime/bus/test_suspects.py` checks it on all small fleets.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from causalcast.runtime.limits import HANDSHAKE_S, SESSIONS

@@ -5,28 +5,22 @@ the bus's thread would cost a task and two further thread switches. So a reading
 backlog, a gap, a timeout and the end of the iteration.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading
 import time
 from abc import ABC, abstractmethod
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Protocol, Self
+from typing import Any, Protocol, Self
 
 from causalcast.model import GapError, GroupClosedError
 from causalcast.runtime.api.member_thread import MemberThread
-from causalcast.runtime.bus.subscription import checked_on_gap
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from causalcast.runtime.bus.outbox import Outbox
-    from causalcast.runtime.bus.subscription import OnGap, Subscription
-    from causalcast.runtime.bus.topics import Prefix
-    from causalcast.runtime.hosts.status import Status
+from causalcast.runtime.bus.outbox import Outbox
+from causalcast.runtime.bus.subscription import OnGap, Subscription, checked_on_gap
+from causalcast.runtime.bus.topics import Prefix
+from causalcast.runtime.hosts.status import Status
 
 
 class BusThread(MemberThread):

@@ -8,21 +8,15 @@ random. A thread reads and checks all of them first, and keeps them packed. So a
 member dials anyone, and the event loop never waits for the disk.
 """
 
-from __future__ import annotations
-
 import mmap
 from collections import deque
+from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
-from causalcast.runtime.journal.database import decoded_keys, encoded_keys
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.runtime.journal.database import EncodedRows
+from causalcast.runtime.journal.database import EncodedRows, decoded_keys, encoded_keys
 
 PACKED_VALUE_BYTES: Final = 2 * 2**20
 """The most bytes of values with which a group of rows is still packed into one block.

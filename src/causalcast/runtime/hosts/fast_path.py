@@ -11,18 +11,12 @@ The first two ways are written out in `__anext__`, because a call for each event
 Only this class changes which way applies.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
+from causalcast.model import Event
 from causalcast.runtime.hosts.grants import Grants
 from causalcast.runtime.limits import QUICK_EVENTS_AT_ONCE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import Event
 
 
 class FastPath:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from causalcast.model import Delivered, Event, Gap, Stable
@@ -22,8 +23,6 @@ from causalcast.runtime.hosts.topic_filter import TopicFilter
 from causalcast.runtime.limits import QUEUED_BYTES, QUEUED_EVENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     from causalcast.runtime.hosts.base import BaseHost
 
 _GAPS_NAMED: Final = 3

@@ -4,23 +4,17 @@ No message is given a time, so the measurement costs a message nothing. The watc
 an age counts from the first sample that had the message. So it can be too low by `LAG_IDLE_S`.
 """
 
-from __future__ import annotations
-
+import asyncio
 import logging
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
-from causalcast.runtime.hosts.peers import DOWN
+from causalcast.model import ProcessId
+from causalcast.runtime.hosts.peers import DOWN, PeerTable
 from causalcast.runtime.limits import LAG_IDLE_S, LAG_MEMORY_S, LAG_WARNING_S, NEXT_BEAT_S, STALL_WARNING_S
+from causalcast.runtime.transport.shared_timers import SharedTimers
 from causalcast.support.lag import Lag
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Hashable, Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.peers import PeerTable
-    from causalcast.runtime.transport.shared_timers import SharedTimers
 
 
 class Unacknowledged(NamedTuple):

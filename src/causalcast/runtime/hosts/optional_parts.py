@@ -3,15 +3,11 @@
 On any other host the attribute of `BaseHost` is `None`, and `Group` raises `UnsupportedByStackError`.
 """
 
-from __future__ import annotations
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import AbstractContextManager
+from typing import Protocol
 
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection
-    from contextlib import AbstractContextManager
-
-    from causalcast.model import ProcessId, Tag
+from causalcast.model import ProcessId, Tag
 
 
 class Calls(Protocol):

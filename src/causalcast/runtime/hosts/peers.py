@@ -9,19 +9,13 @@ seems to stand, with a growing `heard_s`. When the connection breaks or the dete
 "silent". Only the threshold sets `suspected_s` and causes an event, so that a link which is back at once is no news.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, Literal, Protocol, TypeAlias
 
 import msgspec
 
-from causalcast.model import MembershipChanged, ProcessId
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model import Event
-    from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.model import Event, MembershipChanged, ProcessId
+from causalcast.runtime.transport.endpoint import LinkState
 
 PeerState: TypeAlias = Literal["up", "relayed", "silent", "refused", "not watched"]
 

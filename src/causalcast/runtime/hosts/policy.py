@@ -7,8 +7,6 @@ The policy is fixed when a member is opened, and the parts of its host read it f
 one rule, so that a search for the field finds all places that apply the rule.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from causalcast.runtime.limits import BUS_BACKLOG_BYTES, BUS_START_S, BUS_WELCOME_S, JOIN_S, WELCOME_S

@@ -6,16 +6,11 @@ The store passes them to `opening.open_member` as `store`, and the parts of TCB'
 All of them need a member with `apply`, except `preparing` and `bootstraps`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.model import Lost
-    from causalcast.runtime.hosts.state import State
+from causalcast.model import Lost
+from causalcast.runtime.hosts.state import State
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -7,18 +7,17 @@ within a call of the process.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model import ProcessId
+from causalcast.protocols import Timer, WireMessage
 from causalcast.protocols.overlay import cptcast, plumtree
 from causalcast.runtime.limits import PROBE_QUIET_S, REQUEST_DELAY_MOST_S
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Collection
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Timer, WireMessage
     from causalcast.runtime.hosts.base import BaseHost
 
 _REQUEST_TIMERS: Final = frozenset({cptcast.MISSING_TIMER, plumtree.MISSING_TIMER})

@@ -1,14 +1,7 @@
 """`TopicFilter` implements `unsubscribe` on stacks whose topics are only labels, so all members get every message."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-from causalcast.model import Delivered, Skipped, Subscribed, Unsubscribed
+from causalcast.model import Delivered, Event, Skipped, Subscribed, Unsubscribed
 from causalcast.protocols.topics import TOPICS
-
-if TYPE_CHECKING:
-    from causalcast.model import Event
 
 
 class TopicFilter:

@@ -1,22 +1,17 @@
 """The journal's file system calls, and the worker threads that keep them off the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from pathlib import Path
 from queue import SimpleQueue
 from types import GeneratorType
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from causalcast.runtime.platforms import pread, pwrite, wait_for_lock
 from causalcast.support import file_status
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 REWRITE_BYTES: Final = 2**20
 """The size of each read and write when `rewrite` copies a file onto itself."""

@@ -3,8 +3,6 @@
 Both structs are stored by the position of their fields, so a new field goes last.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -7,8 +7,6 @@ can release. It is a separate file because on macOS and NFS an `flock` on the jo
 The lock file also stores the journal's `sync_mark`, and is not deleted while the next start needs that mark.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

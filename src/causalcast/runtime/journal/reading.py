@@ -1,13 +1,12 @@
 """This module reads the application's state from a journal, without starting its member and without changing it."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import shutil
 import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -15,9 +14,6 @@ from causalcast.runtime.journal.inputs import Applied, Assumed, Bootstrapped, Ch
 from causalcast.runtime.journal.journal import Journal, JournalError, owner_of
 from causalcast.runtime.journal.lock import lock_of
 from causalcast.runtime.journal.snapshot import decode_state
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 

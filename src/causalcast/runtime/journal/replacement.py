@@ -7,8 +7,6 @@ the order of the renames lets a process that is killed between any two resume. B
 It is the old journal that gets renamed, because an open SQLite file and its tail cannot change their names together.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from causalcast.runtime.journal.database import JournalError

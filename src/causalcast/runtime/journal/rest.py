@@ -5,8 +5,6 @@ at `close` or when a member that was busy has been idle for 5 s with no member u
 the data, the file keeps its size.
 """
 
-from __future__ import annotations
-
 from causalcast.runtime.limits import BUSY_BYTES, IDLE_LOG_BYTES, REST_S
 
 

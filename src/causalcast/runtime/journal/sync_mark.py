@@ -8,8 +8,6 @@ proves less. It is valid only for the write-ahead file (tail) whose inode it nam
 be copied at one instant, so the mark of a copy may be ahead of its tail.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

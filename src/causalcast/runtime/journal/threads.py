@@ -1,14 +1,9 @@
 """This module runs blocking calls in threads, off the event loop."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from causalcast.support.waiting import result_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 async def in_thread[T](work: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:

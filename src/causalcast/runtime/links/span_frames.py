@@ -5,15 +5,11 @@ has the first of the numbers. So the numbers on a link do not depend on which me
 replay of a journal, which makes single frames, assigns identical numbers.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.runtime.transport.frames import HEADER, data_frame
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 SPAN_MARK: Final = b"\xc1\x02"
 """The prefix that marks a frame's body as a batch. No MessagePack value and no fragment begins with these bytes."""

@@ -1,7 +1,5 @@
 """This module parses and prints addresses of the form `host:port`."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import NamedTuple
 

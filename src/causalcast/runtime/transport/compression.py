@@ -9,8 +9,6 @@ DEFLATE was chosen since every Python has it. The round trip decides whether a c
 members run out of CPU before they run out of bandwidth.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from functools import cached_property

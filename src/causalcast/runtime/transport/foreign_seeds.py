@@ -3,19 +3,12 @@
 See `protocols.deployments` for the rule.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
 
-from causalcast.protocols.deployments import FOREIGN_GRACE_S, ForeignAddresses
-from causalcast.runtime.transport.frames import FOREIGN
-
-if TYPE_CHECKING:
-    from causalcast.protocols.deployments import Deployment
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.frames import LinkError
-    from causalcast.runtime.transport.names import MemberNames
+from causalcast.protocols.deployments import FOREIGN_GRACE_S, Deployment, ForeignAddresses
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import FOREIGN, LinkError
+from causalcast.runtime.transport.names import MemberNames
 
 
 class ForeignSeeds:

@@ -3,8 +3,6 @@
 It has no input or output.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast.model import ProtocolViolationError

@@ -8,8 +8,6 @@ echoes, since a probe may be queued behind the data that it is reading.
 Probes are sent only while somebody asks for the link's health, so an idle link costs no more than its heartbeats.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

@@ -10,22 +10,17 @@ connection that has written, and applies the keep-alive's time limit to it. `TCP
 ends the connection to a receiver that is merely slow. Only Linux reports enough for this second rule.
 """
 
-from __future__ import annotations
-
+import asyncio
 import ipaddress
 import socket
 import struct
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from causalcast.runtime.limits import KEEP_ALIVE_MOST_S, KEEP_ALIVE_S
 from causalcast.runtime.transport.frames import LinkError
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from causalcast.runtime.transport.shared_timers import SharedTimers
+from causalcast.runtime.transport.shared_timers import SharedTimers
 
 PROBES: Final = 3
 PROBE_S: Final = 2

@@ -4,19 +4,14 @@ Such a member is running, not absent. A bus that bootstrapped a second group bes
 reporting a gap, for example in the middle of a rolling restart that turns TLS on.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.runtime.limits import HANDSHAKE_S
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.channel import SAME_SECRET
-from causalcast.runtime.transport.dialling import connect
+from causalcast.runtime.transport.dialling import Candidate, connect
 from causalcast.runtime.transport.frames import CLOSE, HEADER, REFUSED, SAME_TLS, TLS_HANDSHAKE
-
-if TYPE_CHECKING:
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.dialling import Candidate
 
 MISMATCHES: Final = 16
 """The most addresses with a wrong secret or TLS setting to record. One is enough to keep a bus from bootstrapping."""

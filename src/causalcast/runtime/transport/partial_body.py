@@ -1,7 +1,5 @@
 """`PartialBody` collects the body of a data frame that comes in several reads. It has no input or output."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MOST_PARTS: Final = 1024

@@ -5,17 +5,13 @@ also refuse. The caller decides how far to trust it. A probe sends no byte, so a
 check.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.runtime.limits import HANDSHAKE_S
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.dialling import candidate_of, connect
-
-if TYPE_CHECKING:
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.names import MemberNames
+from causalcast.runtime.transport.names import MemberNames
 
 PROBE_PAUSE_S: Final = 0.5
 """The pause between two probes of one address."""

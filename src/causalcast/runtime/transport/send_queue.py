@@ -4,14 +4,9 @@ Congestion control needs to know how many bytes wait there. The count says nothi
 kernel may be that of a proxy.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+import asyncio
 
 from causalcast.runtime.platforms import unacknowledged_bytes
-
-if TYPE_CHECKING:
-    import asyncio
 
 
 def kernel_queue_bytes(transport: asyncio.BaseTransport) -> int:

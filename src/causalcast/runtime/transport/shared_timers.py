@@ -7,13 +7,8 @@ For example, with heartbeats at 2, 4 and 6 s, a deadline of 5 s is served at 4 s
 LoCaMu or an overlay, it is served at 5 s.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 class SharedTimers:

@@ -10,14 +10,10 @@ For example, the pods b and c have joined through a. In its hello, a tells c tha
 An entry is dropped once DNS resolves its name to its address, so a deployment whose names work sends almost none.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from causalcast.runtime.transport.address import is_loopback
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 HOSTS: Final = 128
 """The most hosts whose observed IP address is remembered. The oldest are dropped first."""

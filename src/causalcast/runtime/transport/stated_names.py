@@ -7,21 +7,15 @@ A deploy with working names must not warn. So a name that has resolved before is
 gone, and a new name has `NEW_NAME_S` to appear. The check only logs, and decides nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
 from causalcast.runtime.limits import BOOK_ENTRIES, NEW_NAME_S
 from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import Hello
+from causalcast.runtime.transport.names import MemberNames
 from causalcast.runtime.transport.resolver import is_ip_address
 from causalcast.support.printable import logger_named
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.runtime.transport.frames import Hello
-    from causalcast.runtime.transport.names import MemberNames
 
 logger = logger_named("causalcast")
 

@@ -11,16 +11,12 @@ medians of July 2026 (`articles/networking/azure-network-latency.md` in Microsof
 shorter.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping
 from math import asin, cos, radians, sin, sqrt
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.simulation.model.distributions import NS_PER_MS, InvalidModelError
 from causalcast.simulation.model.network import Regions
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 EARTH_RADIUS_KM: Final = 6_371
 FIBRE_KM_PER_MS: Final = 200

@@ -4,18 +4,14 @@ Each is data, in nanoseconds, and draws whole multiples of a tick. Draws use `ra
 of `portable`, so they are the same on every machine.
 """
 
-from __future__ import annotations
-
 from math import floor, sqrt
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
+from random import Random
+from typing import ClassVar, Final, TypeAlias
 
 import msgspec
 
 from causalcast.model import CausalcastError
 from causalcast.simulation.model.portable import exp, ln
-
-if TYPE_CHECKING:
-    from random import Random
 
 NS_PER_US: Final = 1_000
 NS_PER_MS: Final = 1_000_000

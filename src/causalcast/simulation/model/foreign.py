@@ -1,7 +1,5 @@
 """Formats of published networks and traces that the simulator does not read: their names, and how to convert them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

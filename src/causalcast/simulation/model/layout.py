@@ -1,23 +1,16 @@
 """The layout of one run: its processes, the region of each, and its faults with all names resolved."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from causalcast.model import Roster
+from causalcast.model import ProcessId, Roster
+from causalcast.protocols import Stack
 from causalcast.simulation.model.distributions import InvalidModelError
-from causalcast.simulation.model.faults import Crash, Cut, Flap, Join, Partition, check_faults, plan_faults
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Stack
-    from causalcast.simulation.model.faults import Fault
-    from causalcast.simulation.model.network import Network
+from causalcast.simulation.model.faults import Crash, Cut, Fault, Flap, Join, Partition, check_faults, plan_faults
+from causalcast.simulation.model.network import Network
 
 _NAMING_ONE: Final = ("process", "sender", "receiver", "one", "other", "by", "of")
 """The fields of faults that name one process. With a region there, the fault happens to each of its processes."""

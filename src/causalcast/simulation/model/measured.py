@@ -5,25 +5,20 @@ A file that is probably misunderstood causes a `UserWarning` rather than an erro
 keep their runs.
 """
 
-from __future__ import annotations
-
+import os
 import warnings
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 from statistics import median_low
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
+from causalcast.model import ProcessId
 from causalcast.simulation.model.cities import regions_at
 from causalcast.simulation.model.csv_tables import is_number, parse_times, read_rows, read_square
 from causalcast.simulation.model.distributions import NS_PER_MS, NS_PER_US, Constant, InvalidModelError
 from causalcast.simulation.model.network import Link, Matrix, Regions
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Mapping, Sequence
-    from pathlib import Path
-
-    from causalcast.model import ProcessId
 
 _UNITS_NS: Final = {"s": 1000 * NS_PER_MS, "ms": NS_PER_MS, "us": NS_PER_US}
 _UNIT_ADVICE: Final = 'give the file as the network\'s `regions`, with unit = "s", "ms" or "us"'

@@ -1,17 +1,12 @@
 """Divides processes among regions in proportion to the regions' weights."""
 
-from __future__ import annotations
-
+import random
 from bisect import bisect_right
 from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
 from causalcast.simulation.model.portable import choose
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterable, Iterator, Mapping
 
 
 def in_order(weights: Mapping[str, int], count: int) -> list[str]:

@@ -5,15 +5,10 @@ one system to the next. What is here uses only operations that IEEE 754 rounds e
 `frexp`, `ldexp`) and the one draw whose sequence Python guarantees for a seed, `random.Random.random`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from math import frexp, ldexp
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from random import Random
-
+from random import Random
+from typing import Final
 
 _LN_2: Final = 0.6931471805599453
 _ROOT_HALF: Final = 0.7071067811865476

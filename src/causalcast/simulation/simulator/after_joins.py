@@ -3,15 +3,11 @@
 On an overlay they join one by one, and each application otherwise starts as soon as its own process is a member.
 """
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.simulation.simulator.host import Application, SimulatedHost
-    from causalcast.simulation.simulator.simulator import Workload
+from causalcast.model import Event, ProcessId, Roster
+from causalcast.simulation.simulator.host import Application, SimulatedHost
+from causalcast.simulation.simulator.simulator import Workload
 
 
 class AfterJoins:

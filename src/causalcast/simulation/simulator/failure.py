@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import traceback
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model.loading import describe
 from causalcast.simulation.simulator.watchdog import ProtocolHang
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from causalcast.simulation.simulator.simulator import Simulator
 
 _NOTE: Final = "in the simulated process "

@@ -7,14 +7,13 @@ looks into the processes instead, so it counts no such message, and a leave is a
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model import ProcessId
 from causalcast.protocols.overlay.safelinks import SafeLinks
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from causalcast.model import ProcessId
     from causalcast.simulation.simulator.faulty_host import DisturbedHost
 
 POLL_NS: Final = 50_000_000

@@ -1,7 +1,5 @@
 """One direction of a line between two regions, whose bandwidth all senders share."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 
 

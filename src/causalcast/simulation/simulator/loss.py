@@ -5,15 +5,14 @@ The timeout of a retransmission doubles up to two minutes, for 64 attempts, and 
 
 from __future__ import annotations
 
+from random import Random
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model import ProcessId
 from causalcast.simulation.model.distributions import NS_PER_MS, InvalidModelError
 from causalcast.simulation.model.portable import exp
 
 if TYPE_CHECKING:
-    from random import Random
-
-    from causalcast.model import ProcessId
     from causalcast.simulation.simulator.simulator import Simulator
 
 RETRANSMIT_NS: Final = 200 * NS_PER_MS

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+from causalcast.model import ProcessId
 
-    from causalcast.model import ProcessId
+if TYPE_CHECKING:
     from causalcast.simulation.simulator.simulator import Simulator
 
 

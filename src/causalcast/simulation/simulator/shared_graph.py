@@ -4,17 +4,10 @@ Dots are numbered in the order of their broadcasts, and a set of dots is an inte
 processes have freed are dropped from the low end, so sets are as long as the window of unstable dots.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import msgspec
 
-from causalcast.model import Message, Tag
+from causalcast.model import Message, ProcessId, Roster, Tag
 from causalcast.protocols.ordering.fixed_tcb_graph import Phantom, TaggedMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Roster
 
 NOT_RECEIVED = -2
 WAITS = -1

@@ -5,18 +5,14 @@ samples the main thread's stack, so the run pays nothing for each event. The len
 nor do a probe's results or a calculation. Time is counted in samples, so a suspended process uses up none of it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from types import FrameType
+from collections.abc import Iterator
+from types import FrameType
+from typing import Final
 
 STEP_LIMIT_S: Final = 30.0
 """How long one call into a protocol may last in a sweep, unless the experiment says otherwise."""

@@ -1,12 +1,8 @@
 """Randomness as choices: the explorer follows each outcome of a discrete draw, and a schedule writes it down."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
+from typing import Final
 
 MOST_OUTCOMES: Final = 720
 """Combinations of draws that are followed in one step: all orders of six."""

@@ -13,18 +13,12 @@ A joiner's application does not see what came before its join, so what a joiner 
 `tcb-dynamic` satisfies both properties, and `tcb` does not. The search stops before members resynchronize.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from itertools import combinations
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from causalcast.simulation.world.steps import MessageId, topic_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.simulation.world.steps import LogEntry
+from causalcast.model import ProcessId
+from causalcast.simulation.world.steps import LogEntry, MessageId, topic_of
 
 SAME_PAST: Final = "same-past"
 NO_SILENT_FORK: Final = "no-silent-fork"

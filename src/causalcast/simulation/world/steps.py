@@ -1,15 +1,10 @@
 """The steps that a schedule is made of, and what applications see of them."""
 
-from __future__ import annotations
-
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
-from causalcast.model import Dot
-
-if TYPE_CHECKING:
-    from causalcast.model import Gap, ProcessId, Tag
-    from causalcast.protocols import Timer
+from causalcast.model import Dot, Gap, ProcessId, Tag
+from causalcast.protocols import Timer
 
 
 class TopicDot(NamedTuple):

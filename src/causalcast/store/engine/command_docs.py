@@ -5,8 +5,6 @@ optional, `<a b>` is a group, `a|b` is a choice, `a...` repeats, and a word with
 command without a line is left out, and `redis-cli` gives no hint for it.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from importlib import resources

@@ -1,17 +1,12 @@
 """The numbered databases of one site."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from causalcast.store.data.database import Database
 from causalcast.store.data.keys.keyspace import MOVING_VALUES
 from causalcast.store.data.operations import Name, database_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.data.replication.replica import SiteReplica
 
 BASE_MEMORY: Final = 1024
 """The bytes that a site without keys counts as used."""

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from contextlib import AbstractContextManager
+from causalcast.store.data.database import Database
+from causalcast.store.errors import ReplyError
+from causalcast.store.resp import Arguments, Reply
+from causalcast.store.table import Command
 
-    from causalcast.store.data.database import Database
+if TYPE_CHECKING:
     from causalcast.store.engine.client import Client
-    from causalcast.store.errors import ReplyError
-    from causalcast.store.resp import Arguments, Reply
-    from causalcast.store.table import Command
 
 
 class CommandRunner(Protocol):

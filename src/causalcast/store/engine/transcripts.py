@@ -7,20 +7,14 @@ Another site cannot change the connection. So in a transaction for a home or a p
 ECHO of a random mark. It runs here once the reply has come, and its own reply takes the place of the mark.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.store.resp import Encoded, Several, encode
-from causalcast.store.table import find
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.runner import CommandRunner
-    from causalcast.store.resp import Arguments, Reply
-    from causalcast.store.table import Command
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.runner import CommandRunner
+from causalcast.store.resp import Arguments, Encoded, Reply, Several, encode
+from causalcast.store.table import Command, find
 
 _MARK_BYTES: Final = 16
 

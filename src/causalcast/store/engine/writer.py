@@ -20,16 +20,12 @@ get the invalidation of a key after a reply that may show the older value. For t
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from causalcast.store.data.replication.replica import BATCH_BYTES, SiteReplica
+from causalcast.store.engine.group.sites import SiteGroup
+from causalcast.store.engine.notifications.pubsub import PubSub
+from causalcast.store.engine.notifications.tracking import Tracking
+from causalcast.store.engine.notifications.waiting import WaitingClients
 from causalcast.store.errors import ReplyError
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.notifications.pubsub import PubSub
-    from causalcast.store.engine.notifications.tracking import Tracking
-    from causalcast.store.engine.notifications.waiting import WaitingClients
 
 
 class SiteWriter:

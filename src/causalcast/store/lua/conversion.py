@@ -1,20 +1,16 @@
 """Replies to Lua values and back, by Redis's rules."""
 
-from __future__ import annotations
-
 import itertools
 import re
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from lupa.lua51 import lua_type
 
 from causalcast.store.errors import AbortError, ReplyError
 from causalcast.store.numbers import INT_MAX, INT_MIN, double_text
 from causalcast.store.resp import BigNumber, Members, NullArray, Pairs, Reply, flat
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 MAX_DEPTH: Final = 100
 MAX_BYTES: Final = 128 * 2**20

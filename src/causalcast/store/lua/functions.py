@@ -4,18 +4,14 @@ A new library is held to Redis's rules, with Redis's errors. A stored one is rea
 has accepted more, and one library that cannot be read would stop all functions.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple
 
 from lupa.lua51 import lua_type
 
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.lua.conversion import text_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 FLAGS: Final = {b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"}
 _NAME: Final = re.compile(rb"\w+").fullmatch

@@ -1,15 +1,15 @@
 """This module copies a source once: into a running server, where it is then compared, or into a file."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.errors import ReplyError, StoreError, shown
@@ -17,21 +17,14 @@ from causalcast.store.migration.elsewhere import PlacesElsewhere, rules_of
 from causalcast.store.migration.files import publish
 from causalcast.store.migration.key_set import KeySet
 from causalcast.store.migration.replication import receive_snapshot
+from causalcast.store.migration.report import Report
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.migration.servers import RETRY_S, LinkLostError, RedisServer, fields_of, printable
-from causalcast.store.migration.sources import Combined, JournalRows, RdbFile, Running
+from causalcast.store.migration.servers import RETRY_S, Found, LinkLostError, RedisServer, fields_of, printable
+from causalcast.store.migration.sources import Batch, Combined, JournalRows, KeySelection, KeySource, RdbFile, Running
 from causalcast.store.migration.writes import atomically, commands, difference, loss, refusal
 from causalcast.store.rdb import writing
 from causalcast.store.rdb.model import RdbKey, RdbLibrary, crc64
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
-
-    from causalcast.store.migration.report import Report
-    from causalcast.store.migration.servers import Found
-    from causalcast.store.migration.sources import Batch, KeySelection, KeySource
-    from causalcast.store.resp import Arguments, Reply
+from causalcast.store.resp import Arguments, Reply
 
 INEXACT_MS: Final = 2000
 """Deadlines count as equal within this where a server tells only the time that is left."""

@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.data.operations import Place
 from causalcast.store.errors import ReplyError
+from causalcast.store.migration.report import Report
 from causalcast.store.migration.rules import BackupRules, listed
-from causalcast.store.migration.servers import as_dict, fields_of
+from causalcast.store.migration.servers import RedisServer, as_dict, fields_of
+from causalcast.store.resp import Arguments
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.migration.report import Report
-    from causalcast.store.migration.servers import RedisServer
     from causalcast.store.migration.sources import Batch, KeySelection
-    from causalcast.store.resp import Arguments
 
 
 def rules_of(server: RedisServer, report: Report | None = None) -> BackupRules | None:

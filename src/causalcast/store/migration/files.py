@@ -1,17 +1,12 @@
 """This module writes files that appear whole or not at all, and keeps the earlier backups beside the newest."""
 
-from __future__ import annotations
-
 import os
 import re
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from pathlib import Path
 
 from causalcast.support.whole_files import PRIVATE, rename, replacing
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
 
 
 def publish(path: Path, pieces: Iterable[bytes], kept: int = 1) -> None:

@@ -17,37 +17,39 @@ of repeating the command. That is slow for a large key which is written often, a
 the store may see part of a transaction. SWAPDB cannot be followed, and is reported.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
+import threading
 import time
 from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator
 from itertools import chain, groupby, islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import causalcast.store.commands  # noqa: F401 - fills the table
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.errors import ReplyError, StoreError
+from causalcast.store.migration.copying import Target
 from causalcast.store.migration.key_set import KeySet
 from causalcast.store.migration.replication import MASTER_RETRY_S, PIECE_BYTES, ReplicationFeed
-from causalcast.store.migration.servers import KEYS_AT_ONCE, LinkLostError, fields_of, milliseconds, printable, slot_of
-from causalcast.store.migration.sources import RdbFile, living
+from causalcast.store.migration.report import DatabaseKey, Report
+from causalcast.store.migration.servers import (
+    KEYS_AT_ONCE,
+    Found,
+    LinkLostError,
+    RedisServer,
+    fields_of,
+    milliseconds,
+    printable,
+    slot_of,
+)
+from causalcast.store.migration.sources import RdbFile, Running, living
 from causalcast.store.migration.writes import refusal
 from causalcast.store.rdb.model import RdbError, RdbKey
 from causalcast.store.rdb.reading import read_payload
+from causalcast.store.resp import Arguments
 from causalcast.store.table import find
 from causalcast.support.waiting import POLL_S
-
-if TYPE_CHECKING:
-    import threading
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.store.migration.copying import Target
-    from causalcast.store.migration.report import DatabaseKey, Report
-    from causalcast.store.migration.servers import Found, RedisServer
-    from causalcast.store.migration.sources import Running
-    from causalcast.store.resp import Arguments
 
 EXPIRY_MARGIN_MS: Final = 1000
 """A key with so little time left may expire between the question and the command after it."""

@@ -1,7 +1,5 @@
 """This module remembers which keys a copy has met, in about nine bytes for each."""
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from functools import partial

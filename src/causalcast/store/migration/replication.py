@@ -4,8 +4,6 @@ A thread moves both into temporary files as fast as they come. Otherwise the mas
 the copy is slow, and disconnect the replica.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket
@@ -13,14 +11,12 @@ import ssl
 import tempfile
 import threading
 import time
-from typing import IO, TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import IO, Final
 
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.migration.servers import RETRY_S, TIMEOUT_S, LinkLostError, RedisServer, printable
 from causalcast.store.resp import Arguments, RequestParser, encode
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 PIECE_BYTES: Final = 2**16
 ACK_S: Final = 0.25

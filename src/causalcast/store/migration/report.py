@@ -1,14 +1,10 @@
 """This module keeps what a copy has left behind, and shows its progress."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Final, TypeAlias
+from collections.abc import Callable
+from typing import Final, TypeAlias
 
 from causalcast.store.resp import quoted
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 DatabaseKey: TypeAlias = tuple[int, bytes]
 """A database of the source, and a key."""

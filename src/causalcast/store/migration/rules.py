@@ -1,9 +1,8 @@
 """This module has the tables of homes and places as a backup carries them: in an auxiliary field, which Redis skips."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -11,9 +10,6 @@ from causalcast.store.data.operations import Place
 from causalcast.store.engine.places.directory import describe
 from causalcast.store.engine.places.table import PlaceTable
 from causalcast.store.errors import StoreError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 FIELD: Final = b"causalcast-rules"
 VERSION: Final = 1

@@ -6,15 +6,14 @@ A URL may begin with `rediss://` and contain `USER:PASSWORD@`. One that ends in 
 `?ssl_certfile=PEM&ssl_keyfile=PEM` gives it a certificate of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import struct
 import time
 from binascii import crc_hqx
+from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from urllib.parse import urlsplit
 
 import redis
@@ -26,9 +25,6 @@ from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.rdb.model import HASH, LIST, SET, STREAM, STRING, ZSET, RdbError, RdbKey, RdbLibrary, RdbValue
 from causalcast.store.rdb.reading import read_payload
 from causalcast.store.resp import Arguments, encode
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 Found: TypeAlias = RdbKey | str | None
 """A key with its value, or a text that says why the key cannot be read, or `None` if there is no such key."""

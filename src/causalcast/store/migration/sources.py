@@ -4,38 +4,32 @@ A journal may be closed, or be that of a killed site with its `-wal` and `-tail`
 read from a copy in the temporary folder, which needs as much memory as the site did.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os
 import stat
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
-from typing import IO, TYPE_CHECKING, Final, NamedTuple, Protocol, TypeAlias
+from typing import IO, Final, NamedTuple, Protocol, TypeAlias
 
+from causalcast import State
 from causalcast.store.data.database import Database
 from causalcast.store.data.exchange.portable import value_of
 from causalcast.store.data.keys.keyspace import LIBRARIES
-from causalcast.store.data.operations import NEVER, key_of
+from causalcast.store.data.operations import NEVER, Place, key_of
 from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.engine.homes.directory import stored_table
 from causalcast.store.engine.places.directory import stored_places
 from causalcast.store.engine.places.table import may_overlap
 from causalcast.store.errors import StoreError
 from causalcast.store.migration.elsewhere import PlacesElsewhere, rules_of
+from causalcast.store.migration.report import Report
 from causalcast.store.migration.rules import BackupRules, listed, rules_in
 from causalcast.store.migration.servers import KEYS_AT_ONCE, SLOTS, Found, RedisServer
 from causalcast.store.migration.writes import BYTES_AT_ONCE, now_ms, unexpired
 from causalcast.store.patterns import matcher
 from causalcast.store.rdb.model import STREAM, STRING, RdbError, RdbKey, RdbLibrary
 from causalcast.store.rdb.reading import read_fields, read_file
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from causalcast import State
-    from causalcast.store.data.operations import Place
-    from causalcast.store.migration.report import Report
 
 Batch: TypeAlias = tuple[int, dict[bytes, Found]]
 """The number of a database, and some of its keys with what was found for each."""

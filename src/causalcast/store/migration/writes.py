@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Iterable, Iterator
 from itertools import chain, groupby, islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,12 +24,10 @@ from causalcast.store.rdb.model import (
     id_text,
 )
 from causalcast.store.rdb.writing import payload
+from causalcast.store.resp import Arguments, Reply
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from causalcast.store.migration.servers import Found
-    from causalcast.store.resp import Arguments, Reply
 
 BYTES_AT_ONCE: Final = 2**20
 ELEMENTS_AT_ONCE: Final = 1000

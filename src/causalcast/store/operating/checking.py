@@ -1,20 +1,16 @@
 """This module asks each site of a store for its problems. A site that is not asked counts as a problem itself."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
 
 import redis
 
 from causalcast.store.errors import StoreError
 from causalcast.store.migration.servers import as_dict, connection_to, fields_of, title_of
 from causalcast.store.operating.problems import LOST, NOW, SITE_DOWN, URL_REMEDY, Problem, links_of, problems_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 ANSWER_S: Final = 10.0
 """How long a site may take for each answer."""

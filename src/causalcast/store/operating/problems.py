@@ -5,17 +5,13 @@ Each row says how `check-store` finds the problem in INFO, and how Prometheus fi
 lacks. A remedy must do no harm to a healthy site: it advises an eviction only for a site that is gone for good.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, Literal, NamedTuple
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-Info: TypeAlias = "Mapping[str, str]"
+type Info = Mapping[str, str]
 """The fields of a site's INFO. See also `LOST` and `NOW`."""
-Finder: TypeAlias = "Callable[[Info], Iterator[str]]"
+type Finder = Callable[[Info], Iterator[str]]
 """Yields a sentence for each instance of a problem."""
 
 LOST: Final = "has_lost_writes"

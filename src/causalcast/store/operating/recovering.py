@@ -10,33 +10,26 @@ success until the operator has removed that file. The same holds for the command
 `JOURNAL.lost` stays one list, and a folder gets a copy: its name is released, and the site may append at any time.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import starmap
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from causalcast.store.errors import StoreError, shown
 from causalcast.store.migration.copying import Target, check_rules, copy, title_of, write_file
 from causalcast.store.migration.report import Report
-from causalcast.store.migration.servers import as_dict
-from causalcast.store.migration.sources import KeySelection, living
+from causalcast.store.migration.servers import Found, as_dict
+from causalcast.store.migration.sources import Batch, KeySelection, KeySource, living
 from causalcast.store.migration.writes import difference
 from causalcast.store.rdb.model import RdbKey, RdbLibrary
 from causalcast.store.server.recovery.folders import DIFFERING, RecoveryFolder, fingerprint_of, folders_of, new_folder
 from causalcast.support import file_status
 from causalcast.support.waiting import SLOW_POLL_S, block_until
 from causalcast.support.whole_files import PRIVATE, rename, replacing, sync_data, sync_folder
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.store.migration.servers import Found
-    from causalcast.store.migration.sources import Batch, KeySource
 
 SHOWN: Final = 10
 """The batches or keys that a preview shows of each file."""

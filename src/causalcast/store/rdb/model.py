@@ -1,7 +1,5 @@
 """This module defines what an RDB file holds, and the numbers by which the format names it."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import itemgetter
 from typing import Any, Final, NamedTuple

@@ -4,13 +4,9 @@ Each reader returns the elements with integers as their digits, in time linear i
 container it raises `ValueError`, `IndexError` or `struct.error`.
 """
 
-from __future__ import annotations
-
 import struct
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final
 
 _END: Final = 0xFF
 _DISPUTED_SIZES: Final = {2**14 - 1, 2**21 - 1, 2**28 - 1}

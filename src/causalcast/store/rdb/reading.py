@@ -5,15 +5,15 @@ numbers from 22 on to different types. Any bytes either give values or raise `Rd
 so time and memory are linear in the bytes that are there, times the ratio of their compression.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re
 import struct
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Final
+from mmap import mmap
+from typing import Any, Final
 
 import lzf
 
@@ -37,10 +37,6 @@ from causalcast.store.rdb.model import (
     crc64,
 )
 from causalcast.store.rdb.packed import intset, listpack, ziplist, zipmap
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from mmap import mmap
 
 MAX_LZF_RATIO: Final = 88
 """Three compressed bytes give at most 264."""

@@ -5,18 +5,14 @@ functions needs version 10. Deadlines of fields need version 12, which only Redi
 then any sequence of `select`, `record` and `library`, then `trailer`.
 """
 
-from __future__ import annotations
-
 import struct
+from collections.abc import Iterator, Mapping
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.rdb import model
 from causalcast.store.rdb.model import HASH, LIST, SAME_FIELDS, SET, STREAM, STRING, ZSET, RdbValue, crc64
 from causalcast.store.rdb.packed import as_listpack
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
 
 VERSION: Final = 9
 VERSION_WITH_FUNCTIONS: Final = 10

@@ -1,18 +1,13 @@
 """This module estimates when a site's backlog will be full, so that an operator learns of it long before."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast import member_name
-
-if TYPE_CHECKING:
-    from causalcast import Group
-    from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
-    from causalcast.store.server.upkeep import Tick
+from causalcast import Group, member_name
+from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
+from causalcast.store.server.upkeep import Tick
 
 logger = logging.getLogger("causalcast")
 

@@ -6,25 +6,22 @@ import logging
 import time
 from typing import TYPE_CHECKING, Final
 
-from causalcast import member_name
+from causalcast import Group, member_name
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.places.directory import describe
-from causalcast.store.server.peers.probes import IDLE_PROBE_S, PROBE_S
+from causalcast.store.server.peers.backlog import BacklogPolicy
+from causalcast.store.server.peers.membership import SiteMembership
+from causalcast.store.server.peers.probes import IDLE_PROBE_S, PROBE_S, Probes
+from causalcast.store.server.recovery.lost_writes import LostWrites
+from causalcast.store.server.replication.receiver import BatchReceiver
+from causalcast.store.server.replication.replies import ReplyGate
 from causalcast.store.server.replication.settling import KEYS_PER_TURN, Settling
-from causalcast.store.server.upkeep import TICK_S
+from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
+from causalcast.store.server.upkeep import TICK_S, Tick
 
 if TYPE_CHECKING:
-    from causalcast import Group
-    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.server.peers.backlog import BacklogPolicy
-    from causalcast.store.server.peers.membership import SiteMembership
-    from causalcast.store.server.peers.probes import Probes
-    from causalcast.store.server.recovery.lost_writes import LostWrites
     from causalcast.store.server.replication.comparisons import Comparisons
-    from causalcast.store.server.replication.receiver import BatchReceiver
-    from causalcast.store.server.replication.replies import ReplyGate
-    from causalcast.store.server.replication.unsettled_memory import UnsettledMemory
-    from causalcast.store.server.upkeep import Tick
 
 logger = logging.getLogger("causalcast")
 

@@ -3,18 +3,14 @@
 A tick does a bounded share of each job, so that clients are served between. An idle site leaves most ticks out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.server.peers.readiness import Readiness
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.server.peers.readiness import Readiness
 
 TICK_S: Final = 0.1
 """The pause between two ticks, unless a job has more to do."""

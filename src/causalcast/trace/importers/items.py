@@ -1,18 +1,14 @@
 """What importers yield, the limits they keep, and the lines of a file read within these limits."""
 
-from __future__ import annotations
-
 import reprlib
-from typing import IO, TYPE_CHECKING, Annotated, Final, TypeAlias
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, Annotated, Final, TypeAlias
 
 import msgspec
 
 from causalcast.model import CausalcastError
 from causalcast.trace.schema import TraceEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 CLOCKS_FILE: Final = "clocks.import"
 """Where an import leaves its clocked events, as JSON lines. The name keeps it out of the traces of its folder."""

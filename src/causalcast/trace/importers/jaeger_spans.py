@@ -1,19 +1,15 @@
 """Jaeger's JSON: what its UI downloads and `/api/traces` answers, or spans as it stores them, with their process."""
 
-from __future__ import annotations
-
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from causalcast.trace.importers.items import Item, Rejected, rejected
 from causalcast.trace.importers.spans import Spans, TracingSpan, documents, hexadecimal, period, process_of
-
-if TYPE_CHECKING:
-    import os
-    from collections import Counter
-    from collections.abc import Iterator, Mapping
 
 
 class _Tag(msgspec.Struct):

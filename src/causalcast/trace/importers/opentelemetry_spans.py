@@ -4,21 +4,17 @@ A process is a service instance: those of `service.namespace`, `service.name` an
 joined by slashes.
 """
 
-from __future__ import annotations
-
+import os
 import re
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from causalcast.trace.importers.items import MAX_COUNT, MAX_TEXT, Item, Rejected, rejected
 from causalcast.trace.importers.spans import Spans, TracingSpan, documents, process_of
-
-if TYPE_CHECKING:
-    import os
-    from collections import Counter
-    from collections.abc import Iterator
 
 _NO_ID: Final = re.compile(r"0*|A+=+")
 """Empty or all zeros, in hexadecimal or Base64."""

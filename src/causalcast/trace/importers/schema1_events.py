@@ -1,10 +1,10 @@
 """Schema 1 itself, JSON lines or Parquet: every row checked, bad ones set aside, the rest in one form."""
 
-from __future__ import annotations
-
+import os
 import re
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -12,10 +12,6 @@ from causalcast.trace.importers.items import ImportUnusable, Item, Rejected, jso
 from causalcast.trace.importers.text import open_log
 from causalcast.trace.reader import TraceReadError, read_parquet, refusal_of
 from causalcast.trace.schema import EVENTS, MESSAGE_EVENTS, TraceEvent
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterator
 
 PARQUET_SUFFIXES: Final = (".parquet", ".pq")
 _TABLE_NAME: Final = re.compile(r"\.[ct]sv(\.(gz|bz2|xz|zst))?$", re.IGNORECASE)

@@ -18,14 +18,14 @@ their zero entries are dropped.
 * Lines may come in any order and in several files, up to 1 GiB a file and 1 MiB a line.
 """
 
-from __future__ import annotations
-
 import mmap
+import os
 import re
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -42,10 +42,6 @@ from causalcast.trace.importers.items import (
 )
 from causalcast.trace.importers.text import open_log
 from causalcast.trace.schema import TraceEvent
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterator
 
 GOVECTOR: Final = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 """The expression of GoVector's logs. It stands for all their variants, and for logs with the text first."""

@@ -1,11 +1,11 @@
 """An import as a folder: `trace.jsonl` for the audit, the clocked events and the rejected rows beside it."""
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -21,11 +21,6 @@ from causalcast.trace.importers.items import (
 )
 from causalcast.trace.schema import TraceEvent
 from causalcast.trace.writer import TraceWriteError, saying_version
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
-    from typing import BinaryIO
 
 TRACE_FILE: Final = "trace.jsonl"
 _NAMES: Final = {TraceEvent: TRACE_FILE, ClockedEvent: CLOCKS_FILE, Rejected: REJECTED_FILE}

@@ -15,12 +15,12 @@ A document has up to 256 MiB, and all spans are held in memory. A parent or link
 a `receive`. Re-sent spans, metrics and logs are counted and skipped.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from pathlib import Path
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from causalcast.trace.importers.items import (
     MAX_COUNT,
@@ -33,11 +33,6 @@ from causalcast.trace.importers.items import (
 )
 from causalcast.trace.importers.text import open_log
 from causalcast.trace.schema import TraceEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-    from pathlib import Path
-
 
 MAX_DOCUMENT_BYTES: Final = 1 << 28
 """A larger document, or line of a file of documents, is refused."""

@@ -1,25 +1,21 @@
 """A log as plain UTF-8 with line feeds, whatever its compression, encoding and line ends."""
 
-from __future__ import annotations
-
 import bz2
 import contextlib
 import gzip
 import lzma
 import tempfile
 import zlib
+from collections.abc import Callable, Iterator
 from compression import zstd
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import IO, Any, Final
 
 from causalcast.support.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
 from causalcast.support.extras import require
 from causalcast.trace.compression import compression_of
 from causalcast.trace.importers.items import ImportUnusable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 _BLOCK: Final = 2**20
 _OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {

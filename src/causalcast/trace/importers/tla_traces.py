@@ -12,12 +12,12 @@ The k-th send of a content between two nodes is paired with its k-th reception. 
 the finding is `unlogged-send`, and the messages with that content stay unpaired.
 """
 
-from __future__ import annotations
-
 import contextlib
+import os
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
 
 import msgspec
 
@@ -33,10 +33,6 @@ from causalcast.trace.importers.items import (
     whole_clock,
 )
 from causalcast.trace.importers.text import open_log
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Iterable, Iterator
 
 _SENDS: Final = frozenset({"send", "sent", "snd"})
 _RECEPTIONS: Final = frozenset({"receive", "received", "recv", "rcv"})

@@ -4,20 +4,16 @@ Two of Zipkin's habits would look like reused identifiers. A server may *share* 
 be reported in parts, of which only one has a timestamp.
 """
 
-from __future__ import annotations
-
+import os
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from causalcast.trace.importers.items import ImportUnusable, Item, Rejected, rejected
 from causalcast.trace.importers.spans import Spans, TracingSpan, documents, hexadecimal, period, process_of
-
-if TYPE_CHECKING:
-    import os
-    from collections import Counter
-    from collections.abc import Iterator
 
 _MOST_HALVES: Final = 100
 """The most spans of one id with which a further report is compared."""

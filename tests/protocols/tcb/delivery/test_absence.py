@@ -1,9 +1,7 @@
 """`tcb-dynamic` while members are absent: fetching, the backlog, majorities. Pages are tiny, so small runs use them."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -12,6 +10,7 @@ from causalcast.protocols.releases import CURRENT
 from causalcast.protocols.tcb.state import backlog
 from causalcast.simulation.world.properties import Judge
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Restart, Suspect, Take
+from causalcast.simulation.world.world import World
 from tests.effort import examples
 from tests.protocols.tcb.partitions import member, settle_apart, vote_apart
 from tests.protocols.tcb.worlds import (
@@ -26,9 +25,6 @@ from tests.protocols.tcb.worlds import (
     through,
     world,
 )
-
-if TYPE_CHECKING:
-    from causalcast.simulation.world.world import World
 
 
 @pytest.fixture(autouse=True)

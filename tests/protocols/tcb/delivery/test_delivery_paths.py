@@ -1,7 +1,5 @@
 """The three paths of a delivery in `TCBOrdering` give the same events and the same state."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

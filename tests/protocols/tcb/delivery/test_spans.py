@@ -1,7 +1,5 @@
 """Members that treat spans as one give the same events, messages and state as those with only single messages."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter, deque

@@ -1,11 +1,9 @@
 """What a contact gives a joiner is taken as a whole or not at all, whatever it is."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from hypothesis import HealthCheck, example, given, settings
@@ -14,11 +12,9 @@ from hypothesis import strategies as st
 from causalcast.model import ProtocolViolationError
 from causalcast.protocols.tcb.wire.messages import Transfer
 from causalcast.simulation.world.steps import CrashStep, JoinStep, LeaveStep, Receive, Suspect
+from causalcast.simulation.world.world import World
 from tests.effort import examples
 from tests.protocols.tcb.worlds import STACK, judged, state, world
-
-if TYPE_CHECKING:
-    from causalcast.simulation.world.world import World
 
 NAMES = ["ann", "bob", "cat", "dan", "zoe", "ann/", "zoe/", ""]
 NUMBERS = [-1, 0, 1, 130, 40_000, 2**62, 2**63 - 1]

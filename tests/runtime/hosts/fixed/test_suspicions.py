@@ -1,13 +1,12 @@
 """Fixed members that crash, or seem to, on stacks that go on without them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
 import signal
 import sys
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,15 +15,10 @@ from causalcast.protocols.vcube.topic import Stage
 from harness.ports import free_ports
 from tests.audit.local import judge
 from tests.cli.command import Node
-from tests.runtime.cluster import applications, members, proxies, run
+from tests.runtime.cluster import Application, applications, members, proxies, run
 from tests.runtime.internals import topics_of, trees_of
 from tests.runtime.suspicions import around
 from tests.waiting import wait_until
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.runtime.cluster import Application
 
 
 class QuickNode(Node):

@@ -1,7 +1,5 @@
 """`locamu` where a node reaches only its parent, and a root whose command is the same at each start."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

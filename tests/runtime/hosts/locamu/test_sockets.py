@@ -1,7 +1,5 @@
 """`locamu` on sockets. Kills are in the chaos run and in examples/building.py."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

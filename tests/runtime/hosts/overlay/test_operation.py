@@ -1,7 +1,5 @@
 """Overlays on sockets through deploys, sleep, lag and loss: they stay one group, and the application is told."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

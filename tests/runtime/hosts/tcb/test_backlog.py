@@ -1,17 +1,15 @@
 """What an absent member lacks, on sockets and on disk. All bounds are small."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from causalcast import JournalError, NoRoomError
+from causalcast import Group, JournalError, NoRoomError
 from causalcast.audit import assert_causal
 from causalcast.protocols.tcb.state import backlog
 from causalcast.runtime.journal.page_file import PageFile
@@ -19,11 +17,6 @@ from tests.clock import until
 from tests.runtime.cluster import Application, members, proxies, run
 from tests.runtime.counters import counters
 from tests.runtime.internals import OPEN_PAGE_FILE, host_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast import Group
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,5 @@
 """Calls from one member to one other."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

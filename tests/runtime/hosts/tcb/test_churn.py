@@ -1,10 +1,9 @@
 """`tcb-dynamic` on real sockets: whatever can happen at once, stability at k members, options that do not fit."""
 
-from __future__ import annotations
-
 import asyncio
 import random
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,9 +11,6 @@ import causalcast
 from causalcast import GroupClosedError, UnsupportedByStackError
 from tests.runtime.cluster import run
 from tests.runtime.crowd import audited, churn, crowd
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_a_message_is_replicated_at_as_many_members_as_have_taken_it() -> None:

@@ -1,7 +1,5 @@
 """Many processes join at once on a machine that is too small for them, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging

@@ -1,9 +1,7 @@
 """Members of `tcb-dynamic` on real sockets are evicted, rightly and wrongly; the audit agrees."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,9 +13,6 @@ from harness.proxy import Proxy
 from tests.clock import until
 from tests.runtime.cluster import run
 from tests.runtime.crowd import audited, crowd, events
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_a_member_that_crashed_is_evicted_and_the_others_become_stable(tmp_path: Path) -> None:

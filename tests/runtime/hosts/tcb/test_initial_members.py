@@ -1,7 +1,5 @@
 """The members that list each other in `peers`: their membership events, and their wait for each other's restart."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,30 +1,24 @@
 """Members of `tcb-dynamic` on real sockets join, under load and with a state, and leave; the audit agrees."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import AsyncExitStack
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
 
 import causalcast
-from causalcast import JoinError, Tls
+from causalcast import Group, JoinError, Tls
 from causalcast.protocols.tcb.joins import Joins
+from causalcast.protocols.tcb.wire.messages import Transfer
 from harness.ports import free_address
 from harness.proxy import Proxy
 from tests.clock import until
 from tests.runtime.certificates import Files
 from tests.runtime.cluster import run
 from tests.runtime.crowd import audited, crowd, events
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast import Group
-    from causalcast.protocols.tcb.wire.messages import Transfer
 
 
 def test_one_joins_under_load_and_one_leaves(tmp_path: Path) -> None:

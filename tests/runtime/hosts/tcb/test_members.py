@@ -1,12 +1,11 @@
 """A group on the defaults outlives its members: one configuration, restarts, silence and votes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging
 import shutil
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,9 +18,6 @@ from tests.runtime.certificates import Files
 from tests.runtime.cluster import run
 from tests.runtime.crowd import Crowd, audited, configuration, crowd
 from tests.runtime.internals import BE_ADMITTED, connections_of, host_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.fixture

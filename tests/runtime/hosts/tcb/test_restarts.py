@@ -1,16 +1,17 @@
 """Members of `tcb-dynamic` that come back with their journals: nothing is lost, repeated or numbered twice."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 import causalcast
 from causalcast import JoinError, MembershipChanged, NotAMemberError, UnsupportedByStackError
+from causalcast.runtime.hosts.tcb.host import TCBHost
 from causalcast.runtime.journal.inputs import Left
 from causalcast.runtime.transport.address import Address
 from harness.ports import free_address, free_port, free_ports
@@ -26,12 +27,6 @@ from tests.runtime.internals import (
     host_of,
     replace_decoder,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from causalcast.runtime.hosts.tcb.host import TCBHost
 
 
 def test_one_that_was_killed_comes_back_as_who_it_was(tmp_path: Path) -> None:

@@ -4,15 +4,14 @@ Away is down with a journal, or cut off. What the origin cannot send any more, b
 with its eviction from others.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 import msgspec
 import pytest
 
-from causalcast.protocols import stack
+from causalcast.protocols import WireMessage, stack
 from causalcast.protocols.tcb.wire.messages import DottedMessage, EvictDot
 from causalcast.runtime.limits import WRITE_CHUNK
 from causalcast.runtime.links.link import DurableLink
@@ -22,15 +21,8 @@ from harness.ports import free_address
 from harness.proxy import Proxy
 from tests.clock import until
 from tests.runtime.cluster import run
-from tests.runtime.crowd import crowd
+from tests.runtime.crowd import Crowd, Listener, crowd
 from tests.runtime.internals import owner_of_link, transport_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from causalcast.protocols import WireMessage
-    from tests.runtime.crowd import Crowd, Listener
 
 KIB = 1024
 

@@ -1,7 +1,5 @@
 """Bursts travel and are taken as spans. An application sees what it would see without them."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

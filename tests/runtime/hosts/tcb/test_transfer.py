@@ -1,7 +1,5 @@
 """A joiner's copy of the state goes on where its connection broke."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

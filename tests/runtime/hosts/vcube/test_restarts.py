@@ -1,7 +1,5 @@
 """Members of the VCube stacks that are restarted, and the few connections of a large group."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

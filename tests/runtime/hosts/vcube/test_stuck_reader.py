@@ -1,7 +1,5 @@
 """On `vcube-ps` a slow reader paces its own topics, and a stuck one gets gaps instead of holding anybody up."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

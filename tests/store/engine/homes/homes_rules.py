@@ -1,7 +1,5 @@
 """The rules of homes, each with a change to the source that takes it out."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 import textwrap

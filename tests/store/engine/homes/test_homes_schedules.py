@@ -1,7 +1,5 @@
 """Random schedules of sites with homes. `make test-thorough` draws 100 of each kind, and tries every rule."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

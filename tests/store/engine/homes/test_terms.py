@@ -1,7 +1,5 @@
 """The explorer runs every schedule of a home's terms, as a stack that puts its broadcasts in one order."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """A cache that obeys the invalidations holds what its site shows, whenever a reply reaches it."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import itertools

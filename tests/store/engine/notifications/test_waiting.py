@@ -1,7 +1,5 @@
 """A write wakes the clients that it serves, and not all that wait. A message meets only the patterns that may match."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Clients that misbehave, at a real site: they are answered or ended, and the others go on."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

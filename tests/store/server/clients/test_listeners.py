@@ -1,7 +1,5 @@
 """The sockets for clients: the Unix socket, and probes of silent clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """A site that serves one client alone syncs in its event loop. Its writes are as safe as any, and readers stop that."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast import Group

@@ -1,7 +1,5 @@
 """Commands of Redis 7.2 and later whose effect no comparison of replies shows."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.store.server import nearby

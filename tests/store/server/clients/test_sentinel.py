@@ -1,7 +1,5 @@
 """Clients of Sentinel find a living site, and a site closes the clients of a name that it loses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

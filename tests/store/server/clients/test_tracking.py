@@ -1,7 +1,5 @@
 """Invalidations on real connections: before the replies that depend on a write, and after those that it outdates."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The metrics port serves what the alert rules ask for, and a page that is tried in a real browser."""
 
-from __future__ import annotations
-
 import re
 
 from selenium.webdriver.common.by import By

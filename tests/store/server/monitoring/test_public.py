@@ -1,7 +1,5 @@
 """The metrics port, which has no password, shows nothing that clients have stored."""
 
-from __future__ import annotations
-
 import asyncio
 
 from prometheus_client import CollectorRegistry, generate_latest

@@ -1,7 +1,5 @@
 """A site that is back serves only once it has caught up, and INFO tells the truth about lag and traffic."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

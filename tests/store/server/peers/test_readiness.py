@@ -1,7 +1,5 @@
 """What an orchestrator may conclude from a site's health check, and when a site that has started votes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

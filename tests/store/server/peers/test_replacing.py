@@ -1,7 +1,5 @@
 """CAUSAL EVICT answers when it has taken effect, and CAUSAL REPLACE puts one site in the place of another."""
 
-from __future__ import annotations
-
 from causalcast.store.data.operations import Place
 from tests import clock
 from tests.store.server.nearby import run

@@ -1,7 +1,5 @@
 """Backups of real sites, and stores that are founded or mended from them."""
 
-from __future__ import annotations
-
 import os
 import random
 import resource

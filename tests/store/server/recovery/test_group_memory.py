@@ -1,7 +1,5 @@
 """In a container that Linux ends as a whole, a backup's child is ended before the limit of memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.store.server.recovery import group_memory

@@ -1,7 +1,5 @@
 """No path by which a site drops the keys of a place loses their last copy."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import shutil

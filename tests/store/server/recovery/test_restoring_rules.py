@@ -1,7 +1,5 @@
 """A backup carries the homes and places of its store, and a copy that lacks a place says so."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An exact store behaves as one Redis at every site, and patterns can be freed while it runs."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

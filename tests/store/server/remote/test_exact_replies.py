@@ -1,7 +1,5 @@
 """What an exact store answers at a site that lags or is cut off, after a stop, under WATCH and when it is full."""
 
-from __future__ import annotations
-
 import itertools
 import re
 

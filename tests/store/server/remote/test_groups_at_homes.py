@@ -1,7 +1,5 @@
 """Consumers at two sites, on a stream that has a home."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys that only some sites hold, on whole sites."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Trouble between the holders of a place stops nothing else, unless the place is strict, which raises an alarm."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 

@@ -1,7 +1,5 @@
 """Homes and places on a link that is long, and full or stalled. The sites are simulated, and nothing crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

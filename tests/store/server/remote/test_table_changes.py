@@ -1,7 +1,5 @@
 """A change of the table of homes closes only the keys whose home changes, and a majority can undo it."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """A request that runs for another site's client shows no key of a place that its reply must not carry."""
 
-from __future__ import annotations
-
 import pytest
 
 from causalcast.store.data.operations import Place

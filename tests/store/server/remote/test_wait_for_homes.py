@@ -1,7 +1,5 @@
 """How long a client waits for another site, on simulated machines whose time passes only for disks and links."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

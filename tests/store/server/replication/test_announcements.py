@@ -1,7 +1,5 @@
 """What sites know of each other beside the data: subscribers, addresses for Sentinel's clients, and contended keys."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """A site rests between passes over its unsettled keys, for a multiple of the time that they took."""
 
-from __future__ import annotations
-
 import itertools
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Two real sites: the manual's table, sessions, messages and homes."""
 
-from __future__ import annotations
-
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The memory that an absence takes counts as backlog: at its bound writes are refused, or the site is evicted."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

@@ -6,22 +6,17 @@ and for exact results. Each drill is a function of a `Stage`, uses keys of its o
 A drill runs alone on a new store (`plan_of`), or with all others after the faults of a seed.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from chaos.sites.connection import NoReplyError
 from chaos.sites.drills import advice, bounds, clients, closing, exact, homes, journals, members, places, restarts
 from chaos.sites.drills.stage import Stage
-from chaos.sites.plan import ALL_DRILLS, LIMITS, NAMES, draw
-
-if TYPE_CHECKING:
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.operator import Operator
-    from chaos.sites.plan import Plan
-    from chaos.sites.world import World
+from chaos.sites.ledger import Ledger
+from chaos.sites.operator import Operator
+from chaos.sites.plan import ALL_DRILLS, LIMITS, NAMES, Plan, draw
+from chaos.sites.world import World
 
 ANY: Final = ""
 DRILLS: Final = {

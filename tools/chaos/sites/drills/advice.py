@@ -1,21 +1,17 @@
 """Drills of what a store tells its operator about keys that need a home."""
 
-from __future__ import annotations
-
 import itertools
 import string
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.engine.homes.contention import MAX_ADVICE
 from causalcast.store.engine.homes.key_uses import MAX_PREFIXES
 from chaos.sites.connection import as_dict, ask
+from chaos.sites.drills.stage import Stage
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 _UNNAMED_WRITE: Final = "redis.call('del','acode:a')"
 USES: Final = (

@@ -1,21 +1,16 @@
 """Drills of the bounds on the backlog and on memory: writes are refused, and removals still work."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
 
 from chaos.sites.connection import Error, ask
+from chaos.sites.drills.stage import Stage
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, SMALL_BOUNDS
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
-
-    from chaos.sites.drills.stage import Stage
 
 LINK_BYTES: Final = "runtime.limits.RESEND_BYTES"
 """The limit on what a link holds. Only where a plan makes it small can a drill afford to fill a link."""

@@ -1,21 +1,16 @@
 """Drills of what a client does over several requests: it waits, watches, caches, and runs code."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
 from chaos.sites.churn import ENDLESS_SCRIPT
 from chaos.sites.connection import Connection, Error, NoReplyError, ask
-from chaos.sites.drills.stage import FAR_S, PAUSE_S
+from chaos.sites.drills.stage import FAR_S, PAUSE_S, Stage
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.plan import ORDINARY, PLACED, REMEMBERED_KEYS, VOTED
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 LIBRARY: Final = "#!lua name=drill\nredis.register_function('seven', function() return 7 end)"
 LONG_SCRIPT: Final = "local count = redis.call('incr', KEYS[1]) for i = 1, 6e6 do end return count"

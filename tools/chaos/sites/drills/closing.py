@@ -1,18 +1,13 @@
 """The drill of a healthy site that closes clients by its own choice."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.connection import NoReplyError, ask
-from chaos.sites.drills.stage import PAUSE_S
+from chaos.sites.drills.stage import PAUSE_S, Stage
 from chaos.sites.failover import AGREEMENT_S
 from chaos.sites.operator import eventually
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 PIPELINES: Final = (1, ""), (3, ""), (1, "blpop {key}:jobs 1"), (1, "wait 99 1000")
 """Each has so many increments, and then perhaps a command that waits."""

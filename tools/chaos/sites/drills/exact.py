@@ -1,18 +1,12 @@
 """Drills of an exact store: a site without a quorum, and requests that mix its keys with others."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from chaos.sites.connection import NoReplyError, ask
-from chaos.sites.drills.stage import PAUSE_S
+from chaos.sites.connection import Command, NoReplyError, ask
+from chaos.sites.drills.stage import PAUSE_S, Stage
 from chaos.sites.merges import isolated
 from chaos.sites.plan import ORDINARY, VOTED
-
-if TYPE_CHECKING:
-    from chaos.sites.connection import Command
-    from chaos.sites.drills.stage import Stage
 
 MIXED_PIPELINES: Final = 8
 

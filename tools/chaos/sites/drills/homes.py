@@ -1,23 +1,18 @@
 """Drills of homes: their leaders and their table change."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.connection import Error, ask
-from chaos.sites.drills.stage import PAUSE_S, REJOIN_SYNCS, SIGNALS
+from chaos.sites.drills.stage import PAUSE_S, REJOIN_SYNCS, SIGNALS, Stage
 from chaos.sites.faults import begin_change
 from chaos.sites.ledger import SYNCED_AFTER_S
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, SINGLE, STRICT, VOTED
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 STALLED: Final = "d"
 REHOMED: Final = "g"

@@ -1,22 +1,17 @@
 """Drills of the files of a journal: an operator restores from them, or moves one away by mistake."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.backups import restored
 from chaos.sites.connection import NoReplyError
 from chaos.sites.contents import read_all
-from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.drills.stage import PAUSE_S, SIGNALS, Stage
 from chaos.sites.keys import LARGE_ELEMENTS
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 FILES: Final = "journal", "journal-wal", "journal-tail"
 LAST_WRITES: Final = (

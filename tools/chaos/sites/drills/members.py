@@ -3,25 +3,19 @@
 A site's journal has no takes, no events that wait for the application, and no fixed members. Such a group's has.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import tarfile
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 import causalcast
-from chaos.sites.drills.stage import PAUSE_S
+from chaos.sites.drills.stage import PAUSE_S, Ending, Stage
 from chaos.sites.library import is_alive
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.operator import eventually
 from harness.processes import ROOT
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from chaos.sites.drills.stage import Ending, Stage
 
 PORT: Final = 7600
 STACKS: Final = "tcb", "tcb", "cbcast", "tcb-dynamic"

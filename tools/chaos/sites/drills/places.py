@@ -1,23 +1,18 @@
 """Drills of places: keys move, and holders go away."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from chaos.sites.connection import ask
 from chaos.sites.drills.clients import require_job
-from chaos.sites.drills.stage import FAR_S, PAUSE_S, REJOIN_SYNCS
+from chaos.sites.drills.stage import FAR_S, PAUSE_S, REJOIN_SYNCS, Stage
 from chaos.sites.keys import LARGE_ELEMENTS
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY, PLACED, STRICT
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 AWAITED: Final = "e"
 MOVED: Final = "f"

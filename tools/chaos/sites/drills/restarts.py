@@ -1,25 +1,20 @@
 """Drills of the journal: sites restart at moments at which no other site can make up for what they forget."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from chaos.sites.commands import FAR_S
 from chaos.sites.connection import NoReplyError, ask
 from chaos.sites.contents import read_all
-from chaos.sites.drills.stage import PAUSE_S, SIGNALS
+from chaos.sites.drills.stage import PAUSE_S, SIGNALS, Stage
 from chaos.sites.examples import Examples
 from chaos.sites.liveness import PROGRESS_S
 from chaos.sites.merges import isolated
 from chaos.sites.operator import eventually
 from chaos.sites.plan import ORDINARY
-
-if TYPE_CHECKING:
-    from chaos.sites.drills.stage import Stage
 
 MERGED_KEYS: Final = 60
 MERGING_ROUNDS: Final = 3

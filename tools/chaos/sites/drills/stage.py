@@ -1,25 +1,18 @@
 """The steps that drills share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
 import random
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from collections.abc import AsyncIterator, Iterator
+from typing import Any, Final, Literal, TypeAlias
 
-from chaos.sites.connection import Connection, Error, ask
+from chaos.sites.connection import Command, Connection, Error, ask
+from chaos.sites.ledger import Ledger
 from chaos.sites.liveness import PROGRESS_S
-from chaos.sites.operator import eventually
+from chaos.sites.operator import Operator, eventually
 from chaos.sites.plan import CHANGING, STRICT
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
-
-    from chaos.sites.connection import Command
-    from chaos.sites.ledger import Ledger
-    from chaos.sites.operator import Operator
-    from chaos.sites.world import World
+from chaos.sites.world import World
 
 Ending: TypeAlias = Literal["SIGKILL", "SIGTERM", "loss of power"]
 

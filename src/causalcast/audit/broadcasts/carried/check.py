@@ -17,15 +17,14 @@ The engine moves each clock once, and once more for each entry by which it grew;
 looked for on the driver, which keeps the causes as pairs of numbers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import msgspec
 import numpy as np
@@ -36,13 +35,8 @@ from causalcast.audit.broadcasts.carried import stages
 from causalcast.audit.engine.base import Keep, Output, StageEngine, partition_of
 from causalcast.audit.graph import cycle
 from causalcast.audit.reading.storage import look_of, named_errors, open_file
-from causalcast.audit.result import AuditResult, Finding, ProcessSummary, Quarantined
+from causalcast.audit.result import AuditResult, Finding, FindingKind, ProcessSummary, Quarantined
 from causalcast.trace.importers.items import CLOCKS_FILE, MAX_TEXT, REJECTED_FILE, ClockedEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast.audit.result import FindingKind
 
 MAX_QUARANTINED: Final = 1000
 BYTES_PER_TASK: Final = 16 * 2**20

@@ -6,24 +6,19 @@ all questions about them. `pair` has all sends and receptions of a message. Ever
 for each entry by which it grew.
 """
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
+from causalcast.audit.arrays import Ints
 from causalcast.audit.broadcasts.carried.vectors import clocks_of
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
-    Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 SAMPLE: Final = 200
 """Violations of one kind that a partition describes; all are counted."""

@@ -12,11 +12,10 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from causalcast.audit.arrays import Ints
+
 if TYPE_CHECKING:
     import pyarrow as pa
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
 
 _WIDTH: Final = 2**31
 """A number above that of all processes, so that `row * _WIDTH + process` identifies an entry."""

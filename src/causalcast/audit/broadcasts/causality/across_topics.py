@@ -5,27 +5,18 @@ again under these numbers, and ordered as one topic. A broadcast whose row is lo
 log, and is left out. This is a second clock, so an audit that does not ask for that order pays nothing for it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
-from causalcast.audit.arrays import order_of, range_members
-from causalcast.audit.broadcasts.causality.side_by_side import side_by_side
+from causalcast.audit.arrays import Ints, order_of, range_members
+from causalcast.audit.broadcasts.causality.side_by_side import FlatClock, TopicClocks, side_by_side
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
 from causalcast.audit.broadcasts.logs.indexing import index_logs
+from causalcast.audit.broadcasts.logs.indices import Bodies, Indices
 from causalcast.audit.columns import LogColumns
 from causalcast.audit.events import BROADCAST, DELIVER, NO_VALUE
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.side_by_side import FlatClock, TopicClocks
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-    from causalcast.audit.broadcasts.logs.indices import Bodies, Indices
-
-    Ints = NDArray[np.int64]
 
 _NONE: Final[Ints] = np.zeros(0, dtype=np.int64)
 

@@ -8,31 +8,24 @@ The checks run by process, not by block. A task for each block would need all de
 clock, and several checks compare columns of different blocks.
 """
 
-from __future__ import annotations
-
 import tempfile
 from array import array
 from collections import deque
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import starts_of
+from causalcast.audit.arrays import Ints, starts_of
 from causalcast.audit.broadcasts.causality.closure_many_origins import Predecessors
+from causalcast.audit.engine.base import StageEngine
 from causalcast.audit.engine.depot import Stored, store
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.engine.base import StageEngine
-
-    Ints = NDArray[np.int64]
-    Cells = NDArray[np.int32]
+type Cells = NDArray[np.int32]
 
 LARGE: Final = 2**28
 """Cells (messages times origins, 4 bytes each) from which on a clock of many origins is made in blocks."""

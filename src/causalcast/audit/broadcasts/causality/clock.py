@@ -3,39 +3,29 @@
 Topics that are small and have nothing odd are ordered together (`many_topics`), the others one by one (`one_topic`).
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
-from causalcast.audit.arrays import equal_ranges, range_members
+from causalcast.audit.arrays import Bools, Ints, equal_ranges, range_members
+from causalcast.audit.broadcasts.causality.across_topics import AcrossTopics
 from causalcast.audit.broadcasts.causality.closure_many_origins import MANY_ORIGINS
 from causalcast.audit.broadcasts.causality.many_topics import order_plain
 from causalcast.audit.broadcasts.causality.one_topic import TopicBuilder, joiners_of, uncertain_pasts
 from causalcast.audit.broadcasts.causality.side_by_side import FlatClock, PlainClocks, TopicClocks, side_by_side
+from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin, TopicClock
 from causalcast.audit.broadcasts.logs.faults import LogFinding, findings_in
+from causalcast.audit.broadcasts.logs.indices import LogIndex
 from causalcast.audit.broadcasts.logs.membership import Attendance, LoggedProcess, find_members
 from causalcast.audit.broadcasts.logs.sections import Overview, overview
 from causalcast.audit.broadcasts.logs.subscriptions import TopicSubscriptions
 from causalcast.audit.broadcasts.measures.timeline import Grid
+from causalcast.audit.engine.base import StageEngine
 from causalcast.audit.events import JOIN, SUBSCRIBE, UNSUBSCRIBE
 from causalcast.audit.rules import DEFAULT_RULES, AuditRules
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.across_topics import AcrossTopics
-    from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin, TopicClock
-    from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.engine.base import StageEngine
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 QUICK: Final = 2**16
 """Messages up to which a topic of many origins is judged side by side with others."""

@@ -7,15 +7,11 @@ transitivity in the order of dependence costs one row operation per immediate de
 assumption that any log is in causal order.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+from numpy.typing import NDArray
 
 _BLOCK_CELLS: Final = 4_000_000
 _FIRST_BLOCK: Final = 16

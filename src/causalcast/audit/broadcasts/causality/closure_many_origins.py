@@ -6,17 +6,13 @@ messages, its *immediate predecessors*, need be looked at, and what they are is 
 message after its immediate predecessors has it after all of its past (see `order`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints
 
 MANY_ORIGINS: Final = 128
 """The number of origins from which on a topic's closure is computed by this module."""

@@ -3,25 +3,17 @@
 The matrices of topics with about as many origins are stacked. All steps but the last go over a whole stack.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import heads_of, range_members, starts_of
+from causalcast.audit.arrays import Bools, Ints, heads_of, range_members, starts_of
+from causalcast.audit.broadcasts.causality.side_by_side import Messages
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.side_by_side import Messages
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
-    Matrix = NDArray[np.int32]
+type Matrix = NDArray[np.int32]
 
 STACK_CELLS: Final = 4_000_000
 """The most cells of a stack, and of a temporary matrix."""

@@ -5,27 +5,17 @@ contradict each other. Their clocks are made together, with as many array operat
 is odd in any way, or large, is left to `one_topic`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping, Sequence
+from typing import Final
 
 import numpy as np
 
-from causalcast.audit.arrays import heads_of, order_of, range_members, starts_of
+from causalcast.audit.arrays import Bools, Ints, heads_of, order_of, range_members, starts_of
 from causalcast.audit.broadcasts.causality.closure_many_topics import Pasts, close_side_by_side
 from causalcast.audit.broadcasts.causality.side_by_side import FlatClock, Messages, PlainClocks
+from causalcast.audit.broadcasts.logs.indices import LogIndex
+from causalcast.audit.broadcasts.logs.membership import LoggedProcess
 from causalcast.audit.broadcasts.logs.sections import Overview, Sections, gathered
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.broadcasts.logs.membership import LoggedProcess
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 SMALL: Final = 2**20
 """Cells, messages times origins, up to which a topic is small."""

@@ -5,32 +5,23 @@ log is absent or has lost that row. A message that others saw and whose sender's
 broadcast: such a message is *unknown*, and orders nothing.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import expand, merge, spans
+from causalcast.audit.arrays import Bools, Ints, expand, merge, spans
 from causalcast.audit.broadcasts.causality import blocks
 from causalcast.audit.broadcasts.causality.closure import close
 from causalcast.audit.broadcasts.causality.closure_many_origins import close_by_predecessors
 from causalcast.audit.broadcasts.causality.topic_clock import NEVER, LateOrigin, TopicClock
 from causalcast.audit.broadcasts.logs.faults import LogFinding
+from causalcast.audit.broadcasts.logs.indices import LogIndex, TopicIndex
+from causalcast.audit.broadcasts.logs.membership import Attendance, LoggedProcess
+from causalcast.audit.engine.base import StageEngine
 from causalcast.audit.events import NO_VALUE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.logs.indices import LogIndex, TopicIndex
-    from causalcast.audit.broadcasts.logs.membership import Attendance, LoggedProcess
-    from causalcast.audit.engine.base import StageEngine
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 MAX_GAPS: Final = 10_000
 

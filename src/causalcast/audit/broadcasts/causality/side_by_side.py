@@ -4,28 +4,17 @@ A *group* is one origin in one topic. Messages are by topic, then origin (both i
 number.
 """
 
-from __future__ import annotations
-
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import starts_of
+from causalcast.audit.arrays import Bools, Ints, starts_of
 from causalcast.audit.broadcasts.causality.closure_many_origins import Predecessors
-from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin, TopicClock
 
 _LARGEST: Final = 2**62
 

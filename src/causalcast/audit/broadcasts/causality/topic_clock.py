@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
+
+from causalcast.audit.arrays import Bools, Ints
+from causalcast.audit.broadcasts.causality.closure_many_origins import Predecessors
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
     from causalcast.audit.broadcasts.causality.blocks import BlockedPast
-    from causalcast.audit.broadcasts.causality.closure_many_origins import Predecessors
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 NEVER: Final = 2**31 - 1
 

@@ -4,28 +4,16 @@ Only deliveries count here. A broadcast that stood for its own delivery would ov
 just before in a topic that it subscribes to, and gets back from the broker later.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import numpy as np
 
-from causalcast.audit.arrays import equal_ranges, order_of
+from causalcast.audit.arrays import Bools, Ints, equal_ranges, order_of
+from causalcast.audit.broadcasts.causality.across_topics import AcrossTopics
 from causalcast.audit.broadcasts.checks.overtaking import first_per_cause, overtaking
-from causalcast.audit.broadcasts.checks.violations import CODE, KINDS, NO_REASON, Violations
+from causalcast.audit.broadcasts.checks.violations import CODE, KINDS, NO_REASON, ProcessViolations, Violations
 from causalcast.audit.broadcasts.logs.membership import FOREVER
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.across_topics import AcrossTopics
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
-    from causalcast.audit.result import FindingKind
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.result import FindingKind
 
 
 class AcrossView:

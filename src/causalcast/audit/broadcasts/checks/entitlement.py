@@ -1,23 +1,13 @@
 """Which messages a process must deliver: the rules of `membership`, applied to one topic."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import numpy as np
 
-from causalcast.audit.broadcasts.logs.membership import FOREVER
+from causalcast.audit.arrays import Ints
+from causalcast.audit.broadcasts.checks.view import ProcessView
+from causalcast.audit.broadcasts.logs.membership import FOREVER, Interval, LoggedEviction
 from causalcast.audit.events import NO_VALUE
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.logs.membership import Interval, LoggedEviction
-
-    Ints = NDArray[np.int64]
 
 
 def entitle(view: ProcessView) -> None:

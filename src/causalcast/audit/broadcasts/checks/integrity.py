@@ -1,24 +1,14 @@
 """P1, integrity: each delivered message was broadcast, is delivered once, and is not altered."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import numpy as np
 
+from causalcast.audit.arrays import Bools, Ints
+from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.checks.violations import EARLY_DELIVERY
+from causalcast.audit.broadcasts.logs.indices import TopicBody
 from causalcast.audit.broadcasts.measures.histogram import logarithm
 from causalcast.audit.events import NO_VALUE
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.logs.indices import TopicBody
-    from causalcast.audit.result import FindingKind
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.result import FindingKind
 
 
 def locate_deliveries(view: ProcessView, log: TopicBody) -> None:

@@ -1,22 +1,12 @@
 """P2 and P3: every owed message is delivered, and none before or without its causes."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import numpy as np
 
+from causalcast.audit.arrays import Bools, Ints
 from causalcast.audit.broadcasts.checks.overtaking import first_per_cause, overtaking
+from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.checks.violations import NO_REASON, STABLE_OUT_OF_ORDER, STABLE_SKIPPED
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.result import FindingKind
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.result import FindingKind
 
 
 def check_order(view: ProcessView, position: Ints, *, stable: bool) -> None:

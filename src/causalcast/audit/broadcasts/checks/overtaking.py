@@ -6,19 +6,13 @@ delivered message `i` (0: never), the highest position among the causes of `m` t
 topic at once, however indirect the dependency and whether or not what lies between was delivered.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.arrays import Bools, Ints
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
 
 _CELLS: Final = 1_000_000
 """Cells of the clock that are looked up at once."""

@@ -4,15 +4,14 @@
 go through all checks, one `ProcessView` at a time.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
-from typing import TYPE_CHECKING
 
 import numpy as np
 
-from causalcast.audit.arrays import keys_of, range_members
+from causalcast.audit.arrays import Bools, Ints, keys_of, range_members
+from causalcast.audit.broadcasts.causality.clock import Clock
 from causalcast.audit.broadcasts.checks.across_topics import AcrossView
 from causalcast.audit.broadcasts.checks.entitlement import entitle
 from causalcast.audit.broadcasts.checks.excuses import account
@@ -23,20 +22,10 @@ from causalcast.audit.broadcasts.checks.stability import check_stability
 from causalcast.audit.broadcasts.checks.tags import check_tags
 from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.checks.violations import KINDS, ProcessViolations, Violations
+from causalcast.audit.broadcasts.logs.indices import Bodies, LogBody
 from causalcast.audit.broadcasts.logs.membership import Attendance
 from causalcast.audit.broadcasts.measures.sums import Measures
 from causalcast.audit.events import SUBSCRIBE, UNSUBSCRIBE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterator, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.clock import Clock
-    from causalcast.audit.broadcasts.logs.indices import Bodies, LogBody
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,27 +7,21 @@ membership and entitlement matter only where a message is absent. `replay` judge
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from causalcast.audit.arrays import range_members, starts_of
+from causalcast.audit.arrays import Bools, Ints, range_members, starts_of
+from causalcast.audit.broadcasts.causality.side_by_side import FlatClock
+from causalcast.audit.broadcasts.logs.indices import Bodies
 from causalcast.audit.broadcasts.measures.histogram import logarithm
+from causalcast.audit.broadcasts.measures.timeline import Grid
 from causalcast.audit.events import NO_VALUE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.side_by_side import FlatClock
-    from causalcast.audit.broadcasts.logs.indices import Bodies
     from causalcast.audit.broadcasts.measures.sums import Measures
-    from causalcast.audit.broadcasts.measures.timeline import Grid
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 _TOGETHER: Final = 1_000_000
 """Messages and edges that are judged at once."""

@@ -4,34 +4,25 @@ A report must come once, after the delivery, in causal order, and only when no c
 (P5). In the end every delivered message must have a report (P6).
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
-from causalcast.audit.arrays import portions
+from causalcast.audit.arrays import Bools, Ints, portions
 from causalcast.audit.broadcasts.causality.topic_clock import NEVER
 from causalcast.audit.broadcasts.checks.order import check_order
 from causalcast.audit.broadcasts.checks.overtaking import first_per_cause
+from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.checks.violations import (
     CONCURRENT_AFTER_STABLE,
     STABLE_BEFORE_DELIVERY,
     STABLE_UNDELIVERED,
     TWICE_STABLE,
 )
+from causalcast.audit.broadcasts.logs.indices import TopicBody
 from causalcast.audit.broadcasts.logs.membership import FOREVER
 from causalcast.audit.broadcasts.measures.histogram import logarithm
 from causalcast.audit.events import NO_VALUE
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.logs.indices import TopicBody
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 _EXACT_WITNESSES: Final = 20_000
 """The most premature reports of one process for which the concurrent message is looked for."""

@@ -1,25 +1,14 @@
 """P4: a tag names only messages that happened before, and these with their pasts cover the whole past."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 import numpy as np
 
-from causalcast.audit.arrays import AT_ONCE, portions, range_members
+from causalcast.audit.arrays import AT_ONCE, Bools, Ints, portions, range_members
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
+from causalcast.audit.broadcasts.checks.view import ProcessView
 from causalcast.audit.broadcasts.checks.violations import TAG_OVER, TAG_UNDER, TAG_UNKNOWN
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.logs.indices import TopicBody
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.broadcasts.logs.indices import TopicBody
 
 
 def check_tags(view: ProcessView, log: TopicBody) -> None:

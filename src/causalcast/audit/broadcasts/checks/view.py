@@ -2,31 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import numpy as np
 
-from causalcast.audit.broadcasts.checks.violations import CODE, NO_REASON, Violations
-from causalcast.audit.broadcasts.logs.indices import MembershipMark
+from causalcast.audit.arrays import Bools, Ints
+from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin, TopicClock
+from causalcast.audit.broadcasts.checks.across_topics import AcrossView
+from causalcast.audit.broadcasts.checks.violations import CODE, NO_REASON, ProcessViolations, Violations
+from causalcast.audit.broadcasts.logs.indices import LogBody, MembershipMark, TopicBody
+from causalcast.audit.broadcasts.logs.membership import Attendance, LoggedProcess
 from causalcast.audit.events import NO_VALUE, SUBSCRIBE
+from causalcast.audit.result import FindingKind
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
     from causalcast.audit.broadcasts.causality.clock import Clock
-    from causalcast.audit.broadcasts.causality.topic_clock import LateOrigin, TopicClock
-    from causalcast.audit.broadcasts.checks.across_topics import AcrossView
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
-    from causalcast.audit.broadcasts.logs.indices import LogBody, TopicBody
-    from causalcast.audit.broadcasts.logs.membership import Attendance, LoggedProcess
     from causalcast.audit.broadcasts.measures.sums import Measures
-    from causalcast.audit.result import FindingKind
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 
 class ProcessView:

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from causalcast.audit.result import FindingKind
+
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    import numpy as np
-    from numpy.typing import NDArray
-
-    from causalcast.audit.result import FindingKind
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+    from causalcast.audit.arrays import Bools, Ints
 
 KINDS: Final[tuple[FindingKind, ...]] = (
     "causal-order",

@@ -1,7 +1,5 @@
 """One violation, with the rows that its picture is drawn from."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -4,32 +4,23 @@ A *root* is a violation that no other explains. The violations with the same *cu
 explained by the first root among them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
 import numpy as np
 
+from causalcast.audit.arrays import Ints
+from causalcast.audit.broadcasts.causality.clock import Clock
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
 from causalcast.audit.broadcasts.checks import violations as reasons
-from causalcast.audit.broadcasts.checks.violations import KINDS
+from causalcast.audit.broadcasts.checks.violations import KINDS, ProcessViolations, Violations
 from causalcast.audit.broadcasts.findings.case import ViolationCase
-from causalcast.audit.broadcasts.findings.file import AT_ONCE
+from causalcast.audit.broadcasts.findings.file import AT_ONCE, FindingsFile
 from causalcast.audit.broadcasts.findings.habits import by_habit, with_count
-from causalcast.audit.result import MOST_LOST
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.audit.broadcasts.causality.clock import Clock
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations, Violations
-    from causalcast.audit.broadcasts.findings.file import FindingsFile
-    from causalcast.audit.broadcasts.logs.faults import LogFinding
-    from causalcast.audit.result import FindingKind
-
-    Ints = np.ndarray[Any, np.dtype[np.int64]]
+from causalcast.audit.broadcasts.logs.faults import LogFinding
+from causalcast.audit.result import MOST_LOST, FindingKind
 
 SAMPLE: Final = 200
 """The most findings of one kind in a result."""
@@ -262,7 +253,7 @@ def _first_reasons(rows: Ints, because: Ints) -> Ints:
     while True:
         further = to[to]
         if np.array_equal(further, to):
-            return rows[to]  # type: ignore[no-any-return]
+            return rows[to]
         to = further
 
 

@@ -1,16 +1,12 @@
 """What a verdict covers: the properties that a trace has rows for, and the processes that should have a log."""
 
-from __future__ import annotations
-
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.errors import NothingJudged
 from causalcast.model.properties import ACROSS_TOPICS
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
 
 PROPERTIES: Final = ("P1", "P2", "P3", "P4", "P5", "P6")
 

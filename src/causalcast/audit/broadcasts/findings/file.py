@@ -1,24 +1,19 @@
 """The Parquet file with all findings: those of the logs, then process by process, by topic, kind and row."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from types import TracebackType
+from typing import Final
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from causalcast.audit.broadcasts.checks.violations import PROPERTY
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.findings.outputs import unfinished
+from causalcast.audit.result import Finding
 from causalcast.support.whole_files import put_in_place
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-    from pathlib import Path
-    from types import TracebackType
-
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
-    from causalcast.audit.result import Finding
 
 SCHEMA: Final = pa.schema(
     [

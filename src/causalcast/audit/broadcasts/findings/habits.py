@@ -1,21 +1,14 @@
 """Grouping of violations by *habit*: one kind of fault of one process in one topic, as a slow or lossy handler has."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.broadcasts.checks.violations import KINDS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations, Violations
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
+from causalcast.audit.broadcasts.checks.violations import KINDS, ProcessViolations, Violations
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 
 HABITS: Final = {
     "causal-order": "late",

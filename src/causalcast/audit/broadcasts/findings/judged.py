@@ -1,41 +1,32 @@
 """From logs, clock and replays to the result: what was found, what was measured, and what the verdict rests on."""
 
-from __future__ import annotations
-
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+import pyarrow as pa
+
+from causalcast.audit.broadcasts.causality.clock import Clock, ClockWithFindings
 from causalcast.audit.broadcasts.checks.overtaking import first_per_cause
-from causalcast.audit.broadcasts.checks.violations import KINDS, PROPERTY, STABLE_SKIPPED
+from causalcast.audit.broadcasts.checks.replay import Replays
+from causalcast.audit.broadcasts.checks.violations import KINDS, PROPERTY, STABLE_SKIPPED, ProcessViolations
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.findings.collection import Collection
 from causalcast.audit.broadcasts.findings.coverage import Coverage
-from causalcast.audit.broadcasts.findings.file import as_table
+from causalcast.audit.broadcasts.findings.file import FindingsFile, as_table
 from causalcast.audit.broadcasts.findings.notes import notes, summaries
 from causalcast.audit.broadcasts.findings.witness import picture_of
+from causalcast.audit.broadcasts.logs.faults import LogFinding
+from causalcast.audit.broadcasts.logs.indices import LogIndex
 from causalcast.audit.broadcasts.measures.entitlements import first_rows, total
 from causalcast.audit.broadcasts.measures.sums import Measures, summary
 from causalcast.audit.broadcasts.measures.timeline import summarise, transport
-from causalcast.audit.engine.base import Keep
-from causalcast.audit.engine.depot import store
+from causalcast.audit.engine.base import Keep, StageEngine, Tasks
+from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.events import LEAVE
+from causalcast.audit.reading.quarantine import BadRows
 from causalcast.audit.result import AuditResult, Finding
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Iterator
-
-    import pyarrow as pa
-
-    from causalcast.audit.broadcasts.causality.clock import Clock, ClockWithFindings
-    from causalcast.audit.broadcasts.checks.replay import Replays
-    from causalcast.audit.broadcasts.checks.violations import ProcessViolations
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
-    from causalcast.audit.broadcasts.findings.file import FindingsFile
-    from causalcast.audit.broadcasts.logs.faults import LogFinding
-    from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.engine.base import StageEngine, Tasks
-    from causalcast.audit.engine.depot import Stored
-    from causalcast.audit.reading.quarantine import BadRows
 
 PICTURES: Final = 20
 """The most findings of a result that get a picture."""

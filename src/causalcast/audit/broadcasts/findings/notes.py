@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.broadcasts.logs.faults import LogFinding
-from causalcast.audit.result import ProcessSummary
+from causalcast.audit.reading.quarantine import BadRows
+from causalcast.audit.result import Entitlement, ProcessSummary
 from causalcast.model.properties import ACROSS_TOPICS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
     from causalcast.audit.broadcasts.causality.clock import Clock, ClockWithFindings
     from causalcast.audit.broadcasts.logs.indices import LogIndex
     from causalcast.audit.broadcasts.measures.histogram import DurationHistogram
-    from causalcast.audit.reading.quarantine import BadRows
     from causalcast.audit.reading.sources import Unread
-    from causalcast.audit.result import Entitlement
 
 MAX_NOTED: Final = 8
 _SPELT: Final = {ACROSS_TOPICS: "order across topics"}

@@ -21,22 +21,17 @@ The JSON has up to 1,000 such rows, those with missing messages first.
 `timeline`. All files are written atomically, and the directory may lie among the traces.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from causalcast.audit.result import AuditResult, Distribution, Entitlement, Finding, Transport
 from causalcast.support.version import __version__
 from causalcast.support.whole_files import put_in_place
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from causalcast.audit.result import AuditResult, Distribution, Entitlement, Finding, Transport
 
 FINDINGS: Final = "findings.parquet"
 ENTITLEMENTS: Final = "entitlements.parquet"

@@ -22,22 +22,20 @@ message is its number among those of its sender, and `past[sender, row]` is an e
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
+from causalcast.audit.broadcasts.findings.case import ViolationCase
+from causalcast.audit.broadcasts.logs.indices import LogIndex
 from causalcast.audit.report.picture import NEVER
-from causalcast.audit.result import PictureEvent, SpaceTime
+from causalcast.audit.result import PictureEvent, Role, SpaceTime
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from causalcast.audit.broadcasts.causality.clock import ClockWithFindings
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
-    from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.result import Role
 
 MAX_PROCESSES: Final = 6
 MAX_EVENTS: Final = 40

@@ -1,17 +1,11 @@
 """Back-off for jobs that Spark has failed. A busy machine fails jobs that are sound."""
 
-from __future__ import annotations
-
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.audit.errors import EnvironmentUnusable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.audit.errors import JobFailed
+from causalcast.audit.errors import EnvironmentUnusable, JobFailed
 
 PAUSES: Final = (1.0, 2.0, 4.0, 8.0, 16.0)
 """Seconds before each further attempt."""

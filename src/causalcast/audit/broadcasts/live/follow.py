@@ -4,31 +4,25 @@ A file is known by its first row, not by its name or inode. So its offset stays 
 copied or compressed, and a file that was truncated is a new one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
+from collections.abc import Iterator
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 import msgspec
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.mapping.files import examine, find_logs, header_of, identity_of
 from causalcast.audit.reading import rotation, storage, text
-from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, head_of, sniff
+from causalcast.audit.reading.csv_rows import CsvHeader
+from causalcast.audit.reading.formats import HEAD, TRACE_NAME, File, Sniffed, head_of, sniff
 from causalcast.audit.reading.json_rows import parsed
 from causalcast.audit.reading.sources import find_inputs, is_leftover
 from causalcast.audit.reading.values import FileRefused
 from causalcast.support.decoding import is_plain
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.reading.csv_rows import CsvHeader
-    from causalcast.audit.reading.formats import Sniffed
 
 BYTES_PER_STEP: Final = 8 * 2**20
 """About the most bytes of one file in one step. This and the number of files bound the memory of a step."""

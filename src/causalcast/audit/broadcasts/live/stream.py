@@ -26,12 +26,14 @@ import socket
 import time
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 from urllib.parse import quote, unquote
 
+from causalcast.audit.broadcasts.live.attempts import Attempts
 from causalcast.audit.broadcasts.live.follow import finished_files
 from causalcast.audit.errors import EnvironmentUnusable, InputUnusable, JobFailed
-from causalcast.audit.mapping.file import FILE
+from causalcast.audit.mapping.file import FILE, LogMapping
 from causalcast.audit.mapping.frames import KAFKA_FILE, has_kafka_lines
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.storage import canonical
@@ -39,13 +41,8 @@ from causalcast.spark import jobs
 from causalcast.support.whole_files import rename
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from pyspark.sql import DataFrame
     from pyspark.sql.streaming.query import StreamingQuery
-
-    from causalcast.audit.broadcasts.live.attempts import Attempts
-    from causalcast.audit.mapping.file import LogMapping
 
 TRACE: Final = "trace"
 """The folder of the files, within that of the feed."""

@@ -5,36 +5,30 @@ do the later events of its process. Ids and lines are forgotten with the window'
 that an id is used again much later, and it always gives the verdict.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
 from causalcast.audit.broadcasts.findings.habits import HABITS
-from causalcast.audit.broadcasts.mapped.naming import Naming, SourceLine, key_of
+from causalcast.audit.broadcasts.live.follow import Lines
+from causalcast.audit.broadcasts.mapped.naming import Key, Naming, SourceLine, key_of
 from causalcast.audit.broadcasts.mapped.numbering import as_trace
 from causalcast.audit.broadcasts.mapped.ordering import order_in
+from causalcast.audit.columns import LogColumns
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.events import BROADCAST, LAST_MESSAGE_EVENT
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import EVENTS, TEXT, Extractor, SpanTally
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.reading import rotation
 from causalcast.audit.reading.formats import partition_in
 from causalcast.audit.reading.quarantine import Facts
 from causalcast.audit.reading.reader import RowBatch
 from causalcast.audit.reading.values import FileRefused
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from causalcast.audit.broadcasts.live.follow import Lines
-    from causalcast.audit.broadcasts.mapped.naming import Key
-    from causalcast.audit.columns import LogColumns
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.result import Finding
+from causalcast.audit.result import Finding
 
 MAX_WAIT_STEPS: Final = 10
 """Steps for which a delivery waits for its broadcast, once all files are read to their ends."""

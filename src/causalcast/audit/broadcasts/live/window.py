@@ -20,33 +20,26 @@ the verdict is the batch audit's over the whole trace, which is still there. The
 bound.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import numpy as np
+from numpy.typing import NDArray
 
+from causalcast.audit.broadcasts.causality.clock import Clock
+from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
+from causalcast.audit.broadcasts.checks.view import ProcessView
+from causalcast.audit.broadcasts.findings.case import ViolationCase
 from causalcast.audit.broadcasts.findings.coverage import Coverage
 from causalcast.audit.broadcasts.logs.bundles import bundle_logs
+from causalcast.audit.broadcasts.logs.faults import LogFinding
 from causalcast.audit.broadcasts.stages import judge
-from causalcast.audit.columns import merge, select
+from causalcast.audit.columns import LogColumns, merge, select
 from causalcast.audit.events import BROADCAST, JOIN, LAST_MESSAGE_EVENT, SUBSCRIBE
+from causalcast.audit.result import Finding
 from causalcast.audit.rules import DEFAULT_RULES, AuditRules
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.causality.clock import Clock
-    from causalcast.audit.broadcasts.causality.topic_clock import TopicClock
-    from causalcast.audit.broadcasts.checks.view import ProcessView
-    from causalcast.audit.broadcasts.findings.case import ViolationCase
-    from causalcast.audit.broadcasts.logs.faults import LogFinding
-    from causalcast.audit.columns import LogColumns
-    from causalcast.audit.result import Finding
 
 MAX_ROWS: Final = 2_000_000
 """The most rows in a window. Beyond that the oldest rows are dropped, and the verdict needs the batch audit."""

@@ -3,19 +3,15 @@
 The file has one row, with a list for each array. Its name ends with a checksum of its bytes.
 """
 
-from __future__ import annotations
-
 import re
 import uuid
 import zlib
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 import pyarrow as pa
 
 from causalcast.audit.broadcasts.logs.bundles import Bundle
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 _ARRAYS: Final = ("piece", "process", "starts", "peer_rows", "tag_rows", "tag_ends", "tag_origin", "tag_counter")
 _WORDS: Final = ("names", "peers")

@@ -5,28 +5,19 @@ file), process and row number. A part of a log is a range of its rows, so it cos
 of them.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import heads_of, order_of, range_members, starts_of
-from causalcast.audit.columns import LogColumns, merge, shrink, taken
+from causalcast.audit.arrays import Ints, heads_of, order_of, range_members, starts_of
+from causalcast.audit.columns import LogColumns, Shrunk, merge, shrink, taken
 from causalcast.audit.events import CRASH, EVICT, LEAVE, NO_VALUE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.columns import Shrunk
-
-    Ints: TypeAlias = NDArray[np.int64]
 
 _TAGS: Final = msgspec.json.Decoder(list[tuple[str, str]])
 _NONE: Final[NDArray[np.int64]] = np.zeros(0, dtype=np.int64)

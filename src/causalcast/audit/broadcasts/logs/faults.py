@@ -17,14 +17,14 @@ row.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from causalcast.audit.result import FindingKind
 
+if TYPE_CHECKING:
     from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.result import FindingKind
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final
 
 from causalcast.audit.errors import InputUnusable
@@ -11,8 +12,6 @@ from causalcast.model.loading import LoadError
 from causalcast.model.properties import Entry, History, breaches, further
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
     import pyarrow as pa
 
 MOST_ROWS: Final = 10_000_000

@@ -7,27 +7,17 @@ their logs.
 Every step is an array operation over all logs. Only a log with an irregularity is treated by itself.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
-from causalcast.audit.arrays import equal_ranges, heads_of, keys_of, order_of, range_members, starts_of
+from causalcast.audit.arrays import Bools, Ints, equal_ranges, heads_of, keys_of, order_of, range_members, starts_of
 from causalcast.audit.broadcasts.logs.indices import Bodies, Indices, Marks, measured
 from causalcast.audit.broadcasts.logs.links import count_links, spans_of
+from causalcast.audit.columns import LogColumns
 from causalcast.audit.events import BROADCAST, CRASH, DELIVER, FIRST_MEMBERSHIP, NO_VALUE, STABLE, SUBSCRIBE
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.columns import LogColumns
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 MAX_RANGES: Final = 1000
 """Ranges of missing rows that are listed for one log; their total is always exact."""

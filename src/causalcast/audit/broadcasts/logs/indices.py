@@ -4,25 +4,15 @@ A *section* is what one log says in one topic. Ten thousand processes, or as man
 sections, so the columns of all sections stand one behind the other, and nothing but a view is made for one of them.
 """
 
-from __future__ import annotations
-
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import numpy as np
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import range_members
+from causalcast.audit.arrays import Ints, range_members
 from causalcast.audit.broadcasts.logs.links import LinkCounts, LinkTimes
 from causalcast.audit.events import NO_VALUE, SUBSCRIBE, UNSUBSCRIBE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from numpy.typing import NDArray
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,21 +1,13 @@
 """What logs say of their links: sends, receptions, and how long a received message waits for its delivery."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
-from causalcast.audit.arrays import keys_of
+from causalcast.audit.arrays import Ints, keys_of
+from causalcast.audit.columns import LogColumns
 from causalcast.audit.events import DELIVER, NO_VALUE, RECEIVE, SEND
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
-
-    from causalcast.audit.columns import LogColumns
-
-    Ints = NDArray[np.int64]
 
 _OUTLYING: Final = 10
 """A log's span is that of the middle 98 % of its times, if all its times span so many times as much."""

@@ -28,17 +28,16 @@ stability reports that such a transfer would explain are excused.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from causalcast.audit.broadcasts.logs.subscriptions import TopicSubscriptions
 from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, NO_VALUE, RECOVER, SUBSCRIBE, UNSUBSCRIBE
 from causalcast.trace.schema import GAP
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
     from causalcast.audit.broadcasts.logs.indices import LogIndex, MembershipMark
-    from causalcast.audit.broadcasts.logs.subscriptions import TopicSubscriptions
 
 FOREVER: Final = 2**62
 

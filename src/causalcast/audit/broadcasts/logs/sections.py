@@ -1,24 +1,12 @@
 """The sections of many logs, which different tasks indexed, as flat columns with one list of names."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import dataclass, fields
-from typing import TYPE_CHECKING
 
 import numpy as np
 
-from causalcast.audit.arrays import range_members, starts_of
-from causalcast.audit.broadcasts.logs.indices import Columns
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.logs.indices import Indices, LogIndex
-
-    Ints = NDArray[np.int64]
-    Bools = NDArray[np.bool_]
+from causalcast.audit.arrays import Bools, Ints, range_members, starts_of
+from causalcast.audit.broadcasts.logs.indices import Columns, Indices, LogIndex
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,19 +14,15 @@ With `auto`, each subscription is read in the first syntax of this table whose w
 exactly the topic of some message.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Sequence
-
-    from causalcast.audit.rules import Wildcards
+from causalcast.audit.rules import Wildcards
 
 _SHARED: Final = re.compile(r"\$share/[^/]+/(?=.)")
 _GLOB: Final = re.compile(r"[*?\[]")

@@ -4,12 +4,11 @@ The checks know only numbers, so that they cost what they cost on a trace. The s
 for `origin:counter` and `row N`, and one stage looks up just these in the numbered events.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -17,18 +16,12 @@ import pyarrow as pa
 from causalcast.audit.arrays import equal_ranges
 from causalcast.audit.broadcasts.mapped.account import called
 from causalcast.audit.broadcasts.mapped.numbering import numbered
-from causalcast.audit.engine.base import Keep
-from causalcast.audit.engine.depot import store
+from causalcast.audit.engine.base import Keep, StageEngine, Tasks
+from causalcast.audit.engine.depot import Stored, store
 from causalcast.audit.events import BROADCAST
 from causalcast.audit.mapping.extraction import codes_of, numbers_of
 from causalcast.audit.report.picture import shorten
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-
-    from causalcast.audit.engine.base import StageEngine, Tasks
-    from causalcast.audit.engine.depot import Stored
-    from causalcast.audit.result import Finding
+from causalcast.audit.result import Finding
 
 Key: TypeAlias = tuple[str, str, int]
 """A row of a log: the column `seq` or `counter`, the process, and the value. A `counter` finds a broadcast."""

@@ -8,30 +8,22 @@ about a message that nobody publishes: any number for it would claim an order th
 are a window, the messages that were published at its edges are left out too, with all their rows.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
-from causalcast.audit.arrays import equal_ranges, heads_of, keys_of, order_of
+from causalcast.audit.arrays import Ints, equal_ranges, heads_of, keys_of, order_of
 from causalcast.audit.broadcasts.logs.bundles import bundle
+from causalcast.audit.broadcasts.mapped.ordering import EventOrder
 from causalcast.audit.broadcasts.stages import BundlePart
 from causalcast.audit.engine.base import Keep, partition_of
 from causalcast.audit.events import BROADCAST, LAST_MESSAGE_EVENT, NO_VALUE
 from causalcast.audit.mapping.extraction import codes_of, numbers_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.mapped.ordering import EventOrder
-
-    Ints = NDArray[np.int64]
 
 OddKind: TypeAlias = Literal["retried", "restarted", "reused", "unpublished", "at-edge"]
 Inside: TypeAlias = tuple[int, int] | None

@@ -1,29 +1,21 @@
 """The order of each process's events: that of the lines, and of its files where it has several."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+import pyarrow as pa
 
 from causalcast.audit.arrays import keys_of, order_of
 from causalcast.audit.errors import InputUnusable
-from causalcast.audit.mapping.extraction import codes_of, joined, numbers_of
-from causalcast.audit.mapping.file import FILE, FOLDER, PARENT
+from causalcast.audit.mapping.extraction import SpanTally, codes_of, joined, numbers_of
+from causalcast.audit.mapping.file import FILE, FOLDER, PARENT, LogMapping
 from causalcast.audit.reading import rotation
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    import pyarrow as pa
-
-    from causalcast.audit.mapping.extraction import SpanTally
-    from causalcast.audit.mapping.file import LogMapping
 
 _FEW: Final = 2
 """The most steps back in time that a correction of the clock may explain, even in a file with fewer steps forward."""

@@ -1,22 +1,13 @@
 """What each process was owed in each topic, what it delivered, and why the rest was excused: a row for each pair."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
 
-from causalcast.audit.result import EXCUSES, UNDECIDED, Entitlement
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.result import Excuse
-
-    Ints = NDArray[np.int64]
+from causalcast.audit.arrays import Ints
+from causalcast.audit.result import EXCUSES, UNDECIDED, Entitlement, Excuse
 
 SHOWN: Final = 1_000
 """The most rows in a result."""

@@ -1,16 +1,12 @@
 """A histogram of durations that tasks can add up, and its quantiles."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from causalcast.audit.result import Distribution
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
 
 _WIDTH: Final = 1e-3
 """Relative width of a bin, and so the largest relative error of a quantile."""

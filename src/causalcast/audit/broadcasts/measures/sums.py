@@ -1,26 +1,17 @@
 """What an audit measures, as sums: those of two parts of a trace add up to those of the whole."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 
+from causalcast.audit.arrays import Ints
 from causalcast.audit.broadcasts.measures.entitlements import Entitlements
 from causalcast.audit.broadcasts.measures.histogram import DurationHistogram, exact_sum
-from causalcast.audit.broadcasts.measures.timeline import ALL_SLICES, BROADCASTS, ProcessTimeline, Spread
+from causalcast.audit.broadcasts.measures.timeline import ALL_SLICES, BROADCASTS, Grid, ProcessTimeline, Spread
 from causalcast.audit.events import NO_VALUE
 from causalcast.audit.result import Distribution
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.measures.timeline import Grid
-
-    Ints = NDArray[np.int64]
 
 _SHARES: Final = (0.5, 0.9, 0.99)
 

@@ -5,26 +5,19 @@ Each process is measured by the task that replays it. The result has the size of
 and the results of all processes are added up.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
+from causalcast.audit.arrays import Ints
+from causalcast.audit.broadcasts.logs.indices import LogIndex
+from causalcast.audit.broadcasts.logs.links import LinkTimes
 from causalcast.audit.broadcasts.measures.histogram import DurationHistogram, logarithm, value_of
 from causalcast.audit.events import CRASH, EVICT, JOIN, LEAVE, NO_VALUE, RECOVER
 from causalcast.audit.result import TimeSeries, Transport
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from numpy.typing import NDArray
-
-    from causalcast.audit.broadcasts.logs.indices import LogIndex
-    from causalcast.audit.broadcasts.logs.links import LinkTimes
-
-    Ints = NDArray[np.int64]
 
 SLICES: Final = 120
 """The most slices of a grid. Two more, 0 and `SLICES + 1`, collect the times before and after the grid."""

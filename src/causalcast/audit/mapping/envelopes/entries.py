@@ -22,19 +22,14 @@ published exports. Those of Datadog are from other programs that read its export
 be the paths of a `LogEntry`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
 
 from causalcast.audit.mapping.envelopes.entry import PID, CollectedEntry, first_text
 from causalcast.support.decoding import escaped
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 _Record = Mapping[str, Any]
 

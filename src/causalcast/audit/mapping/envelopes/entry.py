@@ -1,7 +1,5 @@
 """One line of an application, with what its envelope says about the line."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

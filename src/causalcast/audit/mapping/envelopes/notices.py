@@ -7,8 +7,6 @@
 | rsyslog | `N messages lost due to rate-limiting`, `imuxsock lost N messages from pid P due to rate-limiting` |
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

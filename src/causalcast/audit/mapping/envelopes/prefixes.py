@@ -20,8 +20,6 @@ Sources: kubectl's `pkg/cmd/logs/logs.go` and cri-client's `pkg/logs/logs.go` (0
 `pkg/logcli/output/default.go`; the output of `journalctl` (systemd 252) and of util-linux's `logger`.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Final

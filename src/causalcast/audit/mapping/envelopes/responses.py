@@ -20,19 +20,14 @@ Sources: the models in botocore 1.45, elasticsearch 9.6, datadog-api-client 2.62
 `loki-http-api.md` and `stats.proto`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from causalcast.audit.mapping.envelopes.entries import entry_in
 from causalcast.audit.mapping.envelopes.entry import CollectedEntry, at_path
 from causalcast.audit.mapping.times import time_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
 
 _Record = Mapping[str, Any]
 

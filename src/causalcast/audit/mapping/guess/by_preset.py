@@ -6,29 +6,23 @@
 A worker's preset knows only the worker's lines. Without the publisher's, a job that never arrives leaves no trace.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.mapping.enrichment import Enricher
 from causalcast.audit.mapping.file import load_mapping
 from causalcast.audit.mapping.guess.kinds import ShapeSorter, is_a_case_of, pattern_for
 from causalcast.audit.mapping.guess.pairs import sender_of
 from causalcast.audit.mapping.guess.proposal import PUBLISHING, MappingGuess, as_comment, as_toml, with_doubts
-from causalcast.audit.mapping.guess.sample import sample_lines
+from causalcast.audit.mapping.guess.sample import SampleLine, sample_lines
 from causalcast.audit.mapping.guess.shared import Mention, columns_in
 from causalcast.audit.mapping.guess.sides import Side
 from causalcast.audit.mapping.patterns import EVENT
 from causalcast.audit.mapping.presets import PRESETS
 from causalcast.audit.mapping.promise import QUEUE_EVENTS
+from causalcast.audit.mapping.records import RecordChunk
 from causalcast.audit.mapping.workers import WORKERS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.mapping.guess.sample import SampleLine
-    from causalcast.audit.mapping.records import RecordChunk
 
 _LINES_FOR_A_PRESET: Final = 3000
 

@@ -10,11 +10,10 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from causalcast.audit.mapping.guess.sample import SampleLine
 
 _MOST_PARTS: Final = 3

@@ -10,16 +10,12 @@ loggers and threads, from nouns and from a few phrases, so a line needs no verb 
 The *direction* of a line is 1 for hints of sending, and -1 for those of receiving. In the last line they cancel out.
 """
 
-from __future__ import annotations
-
 import re
+from collections.abc import Iterable
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.mapping.guess.words import event_meant_by, is_plain_word, side_named_by
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 PUBLISHER: Final = "publisher"
 CONSUMER: Final = "consumer"

@@ -1,13 +1,9 @@
 """What the words of logs usually mean. These are only hints: the order of an id's lines can overrule them."""
 
-from __future__ import annotations
-
 import re
+from collections.abc import Iterable
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from typing import Final
 
 _VERBS: Final = {
     "dead_lettered": r"dead.?letter\w*|dlq|dlt|g[ai]v(e|es|ing) up|exhausted",

@@ -1,21 +1,16 @@
 """From new lines to what each bucket of the monitor is told: its own rows, and how far every log has come."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable
+from typing import Any, Final
 
 import msgspec
 import pyarrow as pa
 
+from causalcast.audit.mapping.extraction import SpanTally
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.queues import checks, reading
 from causalcast.audit.queues.database import duck_database
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.audit.mapping.extraction import SpanTally
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.monitor.terms import MonitorTerms
+from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 Case = dict[str, Any]
 """A row with the columns `checks.CASES`."""

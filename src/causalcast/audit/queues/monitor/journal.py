@@ -9,6 +9,8 @@ from __future__ import annotations
 import contextlib
 import shutil
 from collections import Counter
+from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -17,9 +19,6 @@ from causalcast.audit.broadcasts.findings.outputs import write_whole
 from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
-
     from causalcast.audit.queues.monitor.arrivals import Case
 
 _PURPOSE: Final = "purpose.json"

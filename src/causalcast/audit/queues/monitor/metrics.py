@@ -1,21 +1,16 @@
 """The figures of a running `causalcast watch` of a queue, and their page for Prometheus."""
 
-from __future__ import annotations
-
 import contextlib
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from causalcast.audit.errors import InputUnusable
 from causalcast.audit.queues.checks import MICROS
+from causalcast.audit.queues.monitor.window import BucketStatus
 from causalcast.support.extras import require
 from causalcast.support.http_server import BoundedHttpServer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.audit.queues.monitor.window import BucketStatus
 
 
 @dataclass(eq=False)

@@ -12,21 +12,15 @@ A group's *frontier* is the least time that the logs of its consumers have reach
    is at its end. So a replay need not wait for pods that were replaced long ago.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 
 from causalcast.audit.mapping.envelopes.notices import MOST_NOTICES, is_unit_of
 from causalcast.audit.queues.checks import MICROS
-from causalcast.audit.queues.monitor.arrivals import notice
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.queues.monitor.arrivals import Arrival, Case, DroppedStretch
-    from causalcast.audit.queues.monitor.terms import MonitorTerms
+from causalcast.audit.queues.monitor.arrivals import Arrival, Case, DroppedStretch, notice
+from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 LONGEST_STEP: Final = 60 * MICROS
 """The most time between two steps that counts as silence. In a longer pause, it was the monitor that did not run."""

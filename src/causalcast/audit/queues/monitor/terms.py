@@ -1,16 +1,12 @@
 """What a monitor goes by: the terms of the checks, and how long it waits."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.audit.errors import InputUnusable
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.queues.checks import MICROS, CheckTerms, lane_checks
 from causalcast.audit.rules import MAX_GRACE, AuditRules
-
-if TYPE_CHECKING:
-    from causalcast.audit.mapping.file import LogMapping
 
 BUCKETS: Final = 2
 """The tasks that share the messages of a stream. Each costs about a tenth of a second in every micro-batch."""

@@ -33,8 +33,10 @@ import contextlib
 import re
 import time
 import zlib
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -43,32 +45,26 @@ import pyarrow.compute as pc
 
 from causalcast.audit.broadcasts.findings.outputs import write_whole
 from causalcast.audit.broadcasts.live.attempts import GOES_ON, Attempts
-from causalcast.audit.broadcasts.live.follow import poll
+from causalcast.audit.broadcasts.live.follow import Lines, poll
 from causalcast.audit.broadcasts.state import locked
 from causalcast.audit.errors import InputUnusable, JobFailed
+from causalcast.audit.kafka import KafkaTopic
 from causalcast.audit.mapping import records
 from causalcast.audit.mapping.extraction import Extractor
+from causalcast.audit.mapping.file import LogMapping
 from causalcast.audit.queues.checks import CASES
-from causalcast.audit.queues.monitor.arrivals import ArrivalMaker
+from causalcast.audit.queues.monitor.arrivals import ArrivalMaker, Case
 from causalcast.audit.queues.monitor.journal import FindingsJournal
 from causalcast.audit.queues.monitor.metrics import MonitorFigures
 from causalcast.audit.queues.monitor.stream import STATUS, as_kafka_records, cases_and_status
+from causalcast.audit.queues.monitor.terms import MonitorTerms
 from causalcast.audit.queues.monitor.window import BucketStatus, MessageWindow
 from causalcast.audit.reading import reader
 from causalcast.audit.reading.formats import partition_in
 from causalcast.spark.session import spark_session
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-    from pathlib import Path
-
     from pyspark.sql import DataFrame, SparkSession
-
-    from causalcast.audit.broadcasts.live.follow import Lines
-    from causalcast.audit.kafka import KafkaTopic
-    from causalcast.audit.mapping.file import LogMapping
-    from causalcast.audit.queues.monitor.arrivals import Case
-    from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 PERIOD: Final = 1.0
 """Seconds from one step on a directory to the next."""

@@ -10,30 +10,22 @@ A collector's notice of dropped lines has all remembered lines judged again, and
 Every part of the state has a bound. What the bound forces out is judged for what it shows, and never for what it lacks.
 """
 
-from __future__ import annotations
-
 import contextlib
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 import pyarrow as pa
 
 from causalcast.audit.queues import checks
-from causalcast.audit.queues.checks import IS_REPORTED, MICROS, NEVER, PLACE
-from causalcast.audit.queues.database import duck_database
-from causalcast.audit.queues.monitor.arrivals import LINES, notice, packed, unpacked
+from causalcast.audit.queues.checks import IS_REPORTED, MICROS, NEVER, PLACE, LaneCheck
+from causalcast.audit.queues.database import SqlDatabase, duck_database
+from causalcast.audit.queues.monitor.arrivals import LINES, Arrival, Case, notice, packed, unpacked
 from causalcast.audit.queues.monitor.progress import LogProgress
+from causalcast.audit.queues.monitor.terms import MonitorTerms
 from causalcast.audit.queues.runs import LOGGED_ID
 from causalcast.support.version import __version__
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.audit.queues.checks import LaneCheck
-    from causalcast.audit.queues.database import SqlDatabase
-    from causalcast.audit.queues.monitor.arrivals import Arrival, Case
-    from causalcast.audit.queues.monitor.terms import MonitorTerms
 
 MOST_WAITING: Final = 1_000_000
 """The most lines of one bucket that wait for a verdict after a step."""

@@ -9,23 +9,17 @@ A bucket is a MessagePack map in the order of its origins, the same in memory, o
 the bytes of its origin and about five more. Reading or changing one costs O(counts / `BUCKETS`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
-from causalcast.model import Gap
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.model import Gap, ProcessId
+from causalcast.protocols.overlay.history.identity import MessageId
 
 BUCKETS: Final = 4096
 """The number of hash buckets for the archived message counts. Peers and journals depend on it.

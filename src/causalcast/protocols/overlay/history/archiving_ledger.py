@@ -12,18 +12,17 @@ comparison do not change the summaries.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.history.identity import MessageId
 from causalcast.protocols.overlay.history.ledger import Ledger
+from causalcast.protocols.overlay.history.retention import Retention
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import ProcessId
     from causalcast.protocols.overlay.history.archive import CountArchive
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.overlay.history.retention import Retention
 
 LISTED_ORIGINS: Final = 1024
 """The most origins that one gap may mark as active. Beyond it, their counts go directly into the archive."""

@@ -3,14 +3,10 @@
 The dissemination layers use it to detect duplicates, and to name a message in announcements and acknowledgements.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from causalcast.model import ProtocolViolationError
-
-if TYPE_CHECKING:
-    from causalcast.protocols.port import WireMessage
+from causalcast.protocols.port import WireMessage
 
 MessageId: TypeAlias = tuple[str, int]
 """A message's stream and its number. The stream is the origin, or `origin/type` for a message without a dot."""

@@ -5,20 +5,16 @@ neighbour lacks. `retention` has the bounds. Invariant: each origin's messages a
 numbers, so one count stands for all of them.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Iterable, Iterator
 from itertools import accumulate, chain, islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.history.identity import MessageId
-    from causalcast.protocols.overlay.history.retention import Retention
-    from causalcast.protocols.overlay.path import PathMessage
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.protocols.overlay.history.retention import Retention
+from causalcast.protocols.overlay.path import PathMessage
 
 _payload_of: Final = attrgetter("payload")
 

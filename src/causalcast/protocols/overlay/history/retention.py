@@ -5,16 +5,12 @@ that have been silent for 10 to 20 minutes. Their order tells an origin that a m
 forgotten, unless over 512 origins were active or fell silent while that member was away.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.protocols.overlay.history.identity import MessageId
+from causalcast.protocols.overlay.history.identity import MessageId
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,12 +4,9 @@ Each origin has a sliding window of message numbers. An origin that stays silent
 bounds the memory.
 """
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
+from causalcast.model import ProcessId
 
 WINDOW: Final = 1024
 """The size of the duplicate detection window. A message this far behind its origin's latest counts as seen."""

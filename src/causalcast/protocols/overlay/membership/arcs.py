@@ -12,19 +12,13 @@ round one of them gets an arc in place of an older arc. Otherwise partitions tha
 again.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
+from causalcast.model import ProcessId
 from causalcast.protocols.overlay.membership.partial_view import Overlay, SeekingSchedule, without_loops
-from causalcast.protocols.port import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import Port, Timer, WireMessage
 
 ROUND_TIMER: Final = "arcs.round"
 LINGER_TIMER: Final = "arcs.linger"

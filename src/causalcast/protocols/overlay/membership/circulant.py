@@ -4,15 +4,9 @@ All members know each other, as the orderings with tags require. A tree over the
 times in total, and no process sends it more than a few times. Two members are at most about log2(n) / 2 hops apart.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from causalcast.model import Roster
 from causalcast.protocols.membership.static import StaticMembership
-
-if TYPE_CHECKING:
-    from causalcast.model import Roster
-    from causalcast.protocols.port import Port
+from causalcast.protocols.port import Port
 
 
 class CirculantMembership(StaticMembership):

@@ -17,17 +17,11 @@ its view is full (the paper walks at random instead). Its own view, like one tha
 from the peers that have arcs to it.
 """
 
-from __future__ import annotations
+from collections.abc import Sequence
 
-from typing import TYPE_CHECKING
-
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.arcs import ArcParameters, Arcs
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port
+from causalcast.protocols.port import Port
 
 
 class Cyclon(Arcs):

@@ -33,12 +33,12 @@ Departures from the paper, each for an overlay that stays or becomes one:
 * A process without neighbours and passive peers asks its lost peers at once, and those that its contact named.
 """
 
-from __future__ import annotations
-
 import math
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.hyparview_messages import (
     Answer,
     Disconnect,
@@ -49,12 +49,7 @@ from causalcast.protocols.overlay.membership.hyparview_messages import (
     ShuffleReply,
 )
 from causalcast.protocols.overlay.membership.partial_view import DEFAULT_SIZE, Overlay, SeekingSchedule
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port, Timer, WireMessage
+from causalcast.protocols.port import Port, Timer, WireMessage
 
 ROUND_TIMER: Final = "hyparview.round"
 JOIN_TIMER: Final = "hyparview.join"

@@ -3,8 +3,6 @@
 Their tags and the order of their fields are the wire format.
 """
 
-from __future__ import annotations
-
 from causalcast.protocols.port import WireMessage
 
 

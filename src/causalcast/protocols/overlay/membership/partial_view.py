@@ -5,18 +5,12 @@
 messages in transit.
 """
 
-from __future__ import annotations
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
-from causalcast.model import MembershipChanged, NotAMemberError
+from causalcast.model import MembershipChanged, NotAMemberError, ProcessId
 from causalcast.protocols.layers import Membership
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port
+from causalcast.protocols.port import Port
 
 DEFAULT_SIZE = 10_000
 """The default expected group size, which is the size that Dias 2020 and Nédelec 2018 are designed for."""

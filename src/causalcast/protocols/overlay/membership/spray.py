@@ -40,17 +40,12 @@ The end of an arc may be behind NAT, so that its new owner cannot dial it. That 
 gave it away, whose link still lingers: it may be the only arc between two parts of the group.
 """
 
-from __future__ import annotations
+from collections.abc import Sequence
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
+from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.arcs import ENOUGH_ARCS, ArcParameters, Arcs, Introduce
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port, Timer
+from causalcast.protocols.port import Port, Timer
 
 GIVERS_TIMER: Final = "spray.givers"
 

@@ -4,21 +4,20 @@ The ordering, the membership and the multicast layer emit all events through one
 events until the join is complete. Invariant: the host gets the events in the order in which they were emitted.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable
 from itertools import repeat
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
-from causalcast.model import Delivered, Dropped, Held, MembershipChanged, Message, Stable
-from causalcast.protocols.tcb.state.membership_snapshot import KeptHolding, KeptMembership, KeptMessage
+from causalcast.model import Delivered, Dropped, Held, MembershipChanged, Message, Stable, Tag
+from causalcast.protocols.tcb.state.graph import DotGraph
+from causalcast.protocols.tcb.state.membership_snapshot import (
+    KeptEvent,
+    KeptEvents,
+    KeptHolding,
+    KeptMembership,
+    KeptMessage,
+)
 from causalcast.protocols.tcb.wire.messages import DottedMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.model import Tag
-    from causalcast.protocols.tcb.state.graph import DotGraph
-    from causalcast.protocols.tcb.state.membership_snapshot import KeptEvent, KeptEvents
 
 AnyEvent: TypeAlias = Delivered | Stable | MembershipChanged | Held | Dropped
 

@@ -4,27 +4,19 @@ A stable page returns so that the application gets its `Stable` events. Pages re
 the application takes those events, so the end of a long absence needs little memory. Source: ours.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Mapping
 from itertools import repeat
 from operator import attrgetter, itemgetter
-from typing import TYPE_CHECKING
 
 from causalcast.model import Tag
 from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED
+from causalcast.protocols.tcb.delivery.repair import DotRepair
 from causalcast.protocols.tcb.state.backlog import PageContents, is_within
 from causalcast.protocols.tcb.state.graph import RESTORED, index_of
-from causalcast.protocols.tcb.wire.messages import DotNode, DottedMessage
-from causalcast.protocols.tcb.wire.spans import SpanNode, stretches
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.protocols.tcb.delivery.repair import DotRepair
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.members import MemberTable
-    from causalcast.protocols.tcb.wire.messages import Dotted
-    from causalcast.protocols.tcb.wire.spans import StablePart
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import MemberTable
+from causalcast.protocols.tcb.wire.messages import DotNode, Dotted, DottedMessage
+from causalcast.protocols.tcb.wire.spans import SpanNode, StablePart, stretches
 
 
 class Paging:

@@ -8,21 +8,15 @@ begins again from what the receiver has delivered. The host decides when one is 
 A *collector* is a member that relays the phantoms of all members, and no dots, to all. Source: ours.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
 
 import msgspec
 
-from causalcast.model import RawDot
+from causalcast.model import ProcessId, RawDot
 from causalcast.protocols.tcb.delivery.repair import batch_of
+from causalcast.protocols.tcb.state.ledger import DotLedger
 from causalcast.protocols.tcb.wire.messages import Dotted, Spoken, column_of, columns_of
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.state.ledger import DotLedger
 
 RELAYED_WEIGHT: Final = 256 * 1024
 """The size limit of one relayed batch, in estimated bytes (see `DOT_WEIGHT`). The last dot may exceed it."""

@@ -22,14 +22,18 @@ member that it does not know, a returning member accepts only dots whose origins
 causes: see `causes_from`.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import ProcessId, RawDot
+from causalcast.protocols.port import Port
 from causalcast.protocols.tcb.state.backlog import DOT_WEIGHT
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import MemberTable
 from causalcast.protocols.tcb.state.membership_snapshot import RepairState
 from causalcast.protocols.tcb.wire.messages import (
+    Dotted,
     DottedMessage,
     Lacking,
     Parked,
@@ -38,15 +42,6 @@ from causalcast.protocols.tcb.wire.messages import (
     column_of,
     columns_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.members import MemberTable
-    from causalcast.protocols.tcb.wire.messages import Dotted
 
 REPAIR_TIMER: Final = "tcb-dynamic.repair"
 

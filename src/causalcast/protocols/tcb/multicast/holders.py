@@ -4,21 +4,13 @@ Each member writes only its own *role* in a topic, so the table needs no agreeme
 last holder has gone: only a topic that nobody has ever held may be begun without asking anybody. Source: ours.
 """
 
-from __future__ import annotations
+from collections.abc import Callable
 
-from typing import TYPE_CHECKING
-
-from causalcast.model import TopicError
-from causalcast.protocols.tcb.wire.messages import HoldDot
+from causalcast.model import ProcessId, TopicError
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import MemberTable
+from causalcast.protocols.tcb.wire.messages import DotNode, HoldDot, MakeChange
 from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.members import MemberTable
-    from causalcast.protocols.tcb.wire.messages import DotNode, MakeChange
 
 NONE, COMING, HOLDING, GOING = range(4)
 """A member's roles in a topic. Payloads go to all roles but `NONE`. `HOLDING` and `GOING` have the topic's state."""

@@ -10,11 +10,10 @@ taken all that the new holder had passed on, and then sends a `TopicCut` with it
 here, its events move to the head of the queue, which keeps causal order, and `Held` follows them.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import asdict
@@ -22,51 +21,45 @@ from msgspec.structs import asdict
 from causalcast.model import (
     Delivered,
     Dropped,
+    Event,
     Held,
     MembershipChanged,
     Message,
     NotAMemberError,
+    ProcessId,
+    RawDot,
     Skipped,
     Stable,
     Tag,
     TopicError,
     Voided,
 )
-from causalcast.protocols.tcb.delivery.outbox import event_of, kept_of
+from causalcast.protocols.port import Port
+from causalcast.protocols.tcb.delivery.outbox import AnyEvent, EventOutbox, event_of, kept_of
 from causalcast.protocols.tcb.delivery.repair import SUPPLY_WEIGHT
 from causalcast.protocols.tcb.multicast.holders import COMING, GOING, HOLDING, NONE, Holders
 from causalcast.protocols.tcb.multicast.payloads import Payloads, PayloadsState
 from causalcast.protocols.tcb.multicast.voids import Voids
 from causalcast.protocols.tcb.multicast.wants import WANTED_AT_ONCE, Wants, WantsState
-from causalcast.protocols.tcb.state.members import INSTALLED, MEMBER
+from causalcast.protocols.tcb.state.ledger import DotLedger
+from causalcast.protocols.tcb.state.members import INSTALLED, MEMBER, MemberTable
 from causalcast.protocols.tcb.state.membership_snapshot import KeptEvents
 from causalcast.protocols.tcb.wire.messages import (
     CONTROL,
     Copied,
+    DotNode,
+    DottedMessage,
     Have,
+    HoldDot,
+    MakeChange,
     Payload,
+    PayloadId,
+    Transfer,
     TransferWithRoles,
     Want,
     member_of,
 )
 from causalcast.protocols.wire import UNDECODABLE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-
-    from causalcast.model import Event, ProcessId, RawDot
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb.delivery.outbox import AnyEvent, EventOutbox
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.members import MemberTable
-    from causalcast.protocols.tcb.wire.messages import (
-        DotNode,
-        DottedMessage,
-        HoldDot,
-        MakeChange,
-        PayloadId,
-        Transfer,
-    )
 
 MARK: Final = "\0"
 """The topic prefix of a dot whose payload is a multicast header. It also separates the parts of a stream name."""

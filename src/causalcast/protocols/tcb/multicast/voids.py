@@ -6,17 +6,12 @@ sender had applied a message that is lost, and the effect must not come without 
 by its dot, so that its sender can be told. Once it is stable it is in the past of all later messages. Source: ours.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId, RawDot
+from causalcast.model import ProcessId, RawDot
 
 
 class Voids(msgspec.Struct, array_like=True):

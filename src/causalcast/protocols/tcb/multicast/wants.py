@@ -12,23 +12,17 @@ Two members behind NAT have no link, and never get each other's denials. But a m
 for none. So a recipient that has found it void says so, which counts as a denial by every member.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 import msgspec
 
+from causalcast.model import ProcessId, RawDot
+from causalcast.protocols.port import Port
 from causalcast.protocols.tcb.delivery.repair import SUPPLY_WEIGHT
-from causalcast.protocols.tcb.wire.messages import Have, PayloadId, Want
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb.multicast.payloads import Payloads
-    from causalcast.protocols.tcb.state.members import MemberTable
-    from causalcast.protocols.tcb.wire.messages import Copied
+from causalcast.protocols.tcb.multicast.payloads import Payloads
+from causalcast.protocols.tcb.state.members import MemberTable
+from causalcast.protocols.tcb.wire.messages import Copied, Have, PayloadId, Want
 
 WANTED_AT_ONCE: Final = 4096
 """The most queued events that are scanned for missing payloads to build one request (`Want`)."""

@@ -4,9 +4,8 @@ A snapshot has the graph, the vectors, and each tag with the view of its time. D
 of pending dots, and the minimum of the vectors. The order of fields must stay; a new field goes last and has a default.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Mapping
+from typing import Final
 
 import msgspec
 from msgspec.structs import astuple
@@ -16,8 +15,11 @@ from causalcast.model.view import View
 from causalcast.protocols.ordering.fixed_tcb_graph import RECEIVED
 from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.tcb.multicast.layer import MulticastState
+from causalcast.protocols.tcb.state.graph import DotGraph
+from causalcast.protocols.tcb.state.ledger import DotLedger
 from causalcast.protocols.tcb.state.membership_snapshot import MembershipState
 from causalcast.protocols.tcb.state.phantoms import PhantomsState
+from causalcast.protocols.tcb.state.vectors import Vectors
 from causalcast.protocols.tcb.wire.messages import (
     BacklogState,
     DotNode,
@@ -26,13 +28,6 @@ from causalcast.protocols.tcb.wire.messages import (
     HistoryState,
     member_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from causalcast.protocols.tcb.state.graph import DotGraph
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.state.vectors import Vectors
 
 
 class TagState(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -4,36 +4,30 @@
 validation comes first, so a malformed transfer changes nothing.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import le
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError, RawDot
 from causalcast.model.view import View
 from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, STABLE
+from causalcast.protocols.tcb.delivery.outbox import EventOutbox
 from causalcast.protocols.tcb.snapshots.snapshot import tag_of
 from causalcast.protocols.tcb.state.graph import RESTORED
+from causalcast.protocols.tcb.state.ledger import DotLedger
 from causalcast.protocols.tcb.state.members import EVICTED, PRESENT
 from causalcast.protocols.tcb.wire.messages import (
     CONTROL,
     DotNode,
     DottedMessage,
+    Transfer,
     TransferAhead,
     column_of,
     is_process_name,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.tcb.delivery.outbox import EventOutbox
-    from causalcast.protocols.tcb.state.ledger import DotLedger
-    from causalcast.protocols.tcb.wire.messages import Transfer
 
 MOST_DOTS: Final = 1 << 62
 """An upper bound on valid dot counters: no member reaches it, and a field of a packed vector can hold it."""

@@ -13,22 +13,16 @@ member stops with `JournalError`. A member that is evicted itself loads the unst
 into memory, to report them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
+from collections.abc import Iterator, Mapping, MutableMapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProtocolViolationError, RawDot
 from causalcast.protocols.tcb.wire.messages import BacklogState, Dotted, DottedMessage, Page, column_of
 from causalcast.protocols.wire import UNDECODABLE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, MutableMapping
-
-    from causalcast.model import RawDot
 
 DOT_WEIGHT: Final = 1024
 """The estimated memory overhead of one unstable message beyond its payload, in bytes."""

@@ -7,14 +7,9 @@ only one copy is stored.
 Source: the variable ctxt of Younes 2023, algorithm 12. `speak` is its line 16, and `took_message` its line 25.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import RawDot
+from causalcast.model import RawDot
 
 
 class Contexts:

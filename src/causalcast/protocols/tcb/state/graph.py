@@ -3,29 +3,25 @@
 The `ledger` owns the graph, and the ordering decides on delivery from it. `DotGraph` states its invariants.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import ProcessId, RawDot
 from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, RECEIVED, SLOT, STABLE
+from causalcast.protocols.ordering.lanes import Lanes
 from causalcast.protocols.tcb.wire.messages import (
     DotNode,
+    Dotted,
+    DottedMessage,
     TransferredNode,
     column_of,
     columns_of,
     member_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.ordering.lanes import Lanes
-    from causalcast.protocols.tcb.wire.messages import Dotted, DottedMessage
-    from causalcast.protocols.tcb.wire.spans import SpanNode, StablePart
+from causalcast.protocols.tcb.wire.spans import SpanNode, StablePart
 
 RESTORED: Final = -(2**62)
 """An offset for the delivery index of a node from a page or state transfer, so it sorts before nodes in memory."""

@@ -7,29 +7,22 @@ and roles). A dot is *delivered* once its past is, *taken* once it is in the pas
 `ordering` enters the dots. The other parts of the protocol ask the ledger, and so need not know the ordering.
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import chain
-from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId, RawDot, Roster
 from causalcast.model.view import View
 from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, RECEIVED, SLOT
 from causalcast.protocols.ordering.meter import Meter
+from causalcast.protocols.port import Port
 from causalcast.protocols.tcb.state.backlog import DotBacklog
 from causalcast.protocols.tcb.state.contexts import Contexts
 from causalcast.protocols.tcb.state.graph import DotGraph, index_of
 from causalcast.protocols.tcb.state.phantoms import Phantoms
 from causalcast.protocols.tcb.state.vectors import Vectors
 from causalcast.protocols.tcb.wire.digests import UNKNOWN, DigestHistory, suffix_of
-from causalcast.protocols.tcb.wire.messages import DotNode, DottedMessage, columns_of, member_of
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId, RawDot, Roster
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb.wire.messages import Dotted
+from causalcast.protocols.tcb.wire.messages import DotNode, Dotted, DottedMessage, columns_of, member_of
 
 
 class DotLedger:

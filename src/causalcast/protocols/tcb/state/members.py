@@ -4,18 +4,12 @@ All parts of the process read it. The membership, with `joins` and `evictions`, 
 members that must fetch. `MemberTable` states its invariants.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 import msgspec
 
-from causalcast.model import NotAMemberError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.model import ProcessId
+from causalcast.model import NotAMemberError, ProcessId
 
 PRESENT, LEFT, EVICTED = range(3)
 """The status of another member. The numbers are stored and sent."""

@@ -3,8 +3,6 @@
 Each part makes and restores its own struct. Tags and the order of fields are the stored format, and must stay.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 import msgspec

@@ -8,21 +8,15 @@ phantom again. So the receiver alone chooses the route, and no change of route l
 Source: ours.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final
 
 import msgspec
 
+from causalcast.model import ProcessId, RawDot
 from causalcast.protocols.ordering.idle import Idle
-from causalcast.protocols.tcb.wire.messages import CONTROL, SpareRequest, Spoken, columns_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId, RawDot
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.tcb.wire.messages import Transfer
+from causalcast.protocols.port import Port
+from causalcast.protocols.tcb.wire.messages import CONTROL, SpareRequest, Spoken, Transfer, columns_of
 
 PHANTOM_TIMER: Final = "tcb-dynamic.phantom"
 

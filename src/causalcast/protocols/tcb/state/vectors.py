@@ -4,20 +4,15 @@ A vector has two columns per known member (see `View`), and is packed into one i
 joins or is forgotten, all vectors are repacked, which costs one pass over them.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping
 from sys import byteorder
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
+from causalcast.model import ProcessId
+from causalcast.model.view import View
 from causalcast.protocols.ordering.lanes import Lanes, Minima
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.model.view import View
-    from causalcast.protocols.ordering.meter import Meter
-    from causalcast.protocols.tcb.wire.messages import DotNode
+from causalcast.protocols.ordering.meter import Meter
+from causalcast.protocols.tcb.wire.messages import DotNode
 
 DotSpan: TypeAlias = tuple[str, int, int]
 """`(column, after, last)`: the dots of a column with `after < counter <= last`."""

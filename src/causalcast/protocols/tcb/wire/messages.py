@@ -4,8 +4,6 @@
 stay; a new field goes last and has a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeAlias
 

@@ -20,23 +20,16 @@ forwarding ends. A message that is delayed for a child is released when views ch
 arrived and is not to be sent to that child from here.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Sequence
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.port import WireMessage
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols.port import Port, WireMessage
 from causalcast.protocols.vcube.broadcast.aggregating_tree import AggregatingTree, Packet
 from causalcast.protocols.vcube.broadcast.aggregation import COUNTER_LIMIT, CausalMessage, check_message
 from causalcast.protocols.vcube.topology.hypercube import everyone
+from causalcast.protocols.vcube.topology.membership import VCube
 from causalcast.protocols.vcube.topology.waves import members_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topology.membership import VCube
 
 RECENT: Final = 1_024
 """The minimum number of each member's latest messages that are kept for retransmission."""

@@ -24,22 +24,15 @@ reason against them (section 4.4). A packet's messages each go to their own chil
 nothing.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Iterator
+from typing import ClassVar, Final
 
-from typing import TYPE_CHECKING, ClassVar, Final
-
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.port import BroadcastMessage, WireMessage
+from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
 from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage, check_message
 from causalcast.protocols.vcube.broadcast.single_tree import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.membership import VCube
 
 PACKET_BYTES: Final = 1_500
 HEADER_BYTES: Final = 20

@@ -21,19 +21,13 @@ Departures from the print: a message depends only on the messages that its sende
 scan all waiting messages.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
-from causalcast.model import Delivered, Message, ProtocolViolationError, Tag
-from causalcast.protocols.port import BroadcastMessage, CarriedMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import Event, ProcessId, Roster
-    from causalcast.protocols.layers import Dissemination
-    from causalcast.protocols.port import Port, Timer
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, Roster, Tag
+from causalcast.protocols.layers import Dissemination
+from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Timer
+from causalcast.protocols.vcube.topology.membership import VCube
 
 COUNTER_LIMIT: Final = 1 << 53
 """The exclusive upper bound of message counters."""

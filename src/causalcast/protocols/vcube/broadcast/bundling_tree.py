@@ -4,16 +4,12 @@ Source: de Araujo 2019, section 6.2.2.2. That section has no listing; its rule i
 the wait, because two processes may each delay what the other waits for.
 """
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from causalcast.protocols.port import Port, Timer
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
-
-if TYPE_CHECKING:
-    from causalcast.protocols.port import Port, Timer
-    from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.broadcast.aggregation import CausalMessage
+from causalcast.protocols.vcube.topology.membership import VCube
 
 BUNDLING_NS: Final = 200_000_000
 """The longest time for which a ready message is held back so that it can share a packet with others."""

@@ -18,22 +18,15 @@ tells the next member of that cluster all numbers that it knows.
 `RepairedSingleTree` has one tree for all sources: every source hands its messages to the first trusted member.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Sequence
+from typing import Any, ClassVar, Final
 
-from typing import TYPE_CHECKING, Any, ClassVar, Final
-
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.port import BroadcastMessage, WireMessage
+from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
+from causalcast.protocols.vcube.topology.diagnosis import DiagnosedVCube
 from causalcast.protocols.vcube.topology.hypercube import everyone, first_child
 from causalcast.protocols.vcube.topology.waves import Wave, Waves, members_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topology.diagnosis import DiagnosedVCube
 
 NUMBER_LIMIT: Final = 1 << 53
 

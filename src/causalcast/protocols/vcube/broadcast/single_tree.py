@@ -5,17 +5,11 @@ it down its VCube tree, to the source too, since that has children there. Keeps 
 broadcast n messages (n-1 of the root's own); the root sends log2(n) of each, whoever the source is.
 """
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.port import BroadcastMessage
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols.port import BroadcastMessage, WireMessage
 from causalcast.protocols.vcube.broadcast.vcube_tree import VCubeTree
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import WireMessage
 
 ROOT: Final = 0
 """The slot of the root (section 4.5.6: node 0)."""

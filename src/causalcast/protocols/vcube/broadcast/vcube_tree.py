@@ -13,18 +13,10 @@ Section 2.4.1 has no listing of the broadcast. This is that of algorithm 2, with
 | algorithm 2, line 19: a receiver sends to CHILDREN(i, CLUSTER(j, i) - 1) | `receive` |
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
-from causalcast.protocols.port import BroadcastMessage
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port, WireMessage
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
+from causalcast.protocols.vcube.topology.membership import VCube
 
 
 class VCubeTree(Dissemination):

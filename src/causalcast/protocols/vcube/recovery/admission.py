@@ -45,17 +45,13 @@ For example, one old member meets eleven new ones, each of which is connected to
 5, finds nobody in its census, and steps down. The eleven do nothing. A census costs one connection for each member.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.vcube.recovery.founders import Founders
+from causalcast.model import ProcessId
+from causalcast.protocols.vcube.recovery.founders import Founders
 
 CENSUS_ROUNDS: Final = 8
 """The rounds of a census, in which a member counts its partition before it concedes a split brain.

@@ -4,14 +4,9 @@ For example, a topic gets a publication in period 7. The end of that period reco
 to be done until it expires. So the topic is next checked in period 67, unless another input concerns it before.
 """
 
-from __future__ import annotations
+from collections.abc import Collection, Iterable
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from causalcast.protocols.vcube.topic import PubSubTopic
+from causalcast.protocols.vcube.topic import PubSubTopic
 
 
 class _Entry:

@@ -13,12 +13,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import NotAMemberError, Subscribed, Unsubscribed
+from causalcast.protocols.port import Port
 from causalcast.protocols.vcube.messages import UNS
+from causalcast.protocols.vcube.topic import PubSubTopic
+from causalcast.protocols.vcube.topology.membership import VCube
 
 if TYPE_CHECKING:
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topic import PubSubTopic
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 BORROWED_PERIODS: Final = 12

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from causalcast.model import Gap, MembershipChanged
+from causalcast.protocols.port import Port
 from causalcast.protocols.vcube.incarnations import NOTICE_BITS, first_notice, origin_of
 from causalcast.protocols.vcube.messages import (
     ASK,
@@ -43,11 +44,10 @@ from causalcast.protocols.vcube.messages import (
     gather,
 )
 from causalcast.protocols.vcube.topic import PubSubTopic, Stage
+from causalcast.protocols.vcube.topology.membership import VCube
 from causalcast.protocols.vcube.topology.waves import Wave, members_of
 
 if TYPE_CHECKING:
-    from causalcast.protocols.port import Port
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 _NO_WAVE: Final = 0

@@ -13,15 +13,11 @@ time is up. It fails only if no member at all answers, because its addresses may
 If nobody knows the name, the process is an initial member. `admission` handles the case that this was a mistake.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import SUFFIX_BITS
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
 
 _LATEST_SECOND: Final = 2**32 - 2**24
 """The cap on an epoch's timestamp, so that a clock that is far ahead leaves space for later epochs in 64 bits."""

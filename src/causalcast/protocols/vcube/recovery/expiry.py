@@ -16,19 +16,14 @@ Cost: a period checks only the topics that its `agenda` names, for O(retained pu
 budget costs O(topics log topics).
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection
+from typing import Final
 
 import msgspec
 
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, Counters
 from causalcast.protocols.vcube.topic import PubSubTopic, Stage
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.protocols.vcube.topology.membership import VCube
 
 AGE_PERIODS: Final = 60
 GRACE_PERIODS: Final = 2

@@ -14,14 +14,10 @@ that have a suffix. A table that such a release has stored has no marks. A membe
 that table shows plain ids, until it has a link to a member that knows the mark.
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+from typing import Final
 
 _TABLE_BYTES: Final = 2048
 """The table's size limit, half of a handshake.

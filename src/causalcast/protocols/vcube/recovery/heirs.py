@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.protocols.vcube.incarnations import SLOT_MASK
 from causalcast.protocols.vcube.messages import PUB, UNASKED, Aware, Handover, Publication, check_publication
+from causalcast.protocols.vcube.topic import PubSubTopic
 from causalcast.protocols.vcube.topology.hypercube import everyone, first_child
+from causalcast.protocols.vcube.topology.membership import VCube
 from causalcast.protocols.vcube.topology.waves import members_of
 
 if TYPE_CHECKING:
-    from causalcast.protocols.vcube.topic import PubSubTopic
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 INVITED_MEMBERS: Final = 16

@@ -19,13 +19,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from causalcast.protocols.vcube.messages import Publication
 from causalcast.protocols.vcube.recovery import expiry
 from causalcast.protocols.vcube.recovery.repair import Repair
 from causalcast.protocols.vcube.topic import PubSubTopic, Stage
+from causalcast.protocols.vcube.topology.membership import VCube
 
 if TYPE_CHECKING:
-    from causalcast.protocols.vcube.messages import Publication
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 _NO_REPAIR: Final = Repair()

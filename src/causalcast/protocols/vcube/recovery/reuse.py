@@ -15,9 +15,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast.protocols.vcube.messages import ASK, PUB, Ack, Publication
+from causalcast.protocols.vcube.topic import PubSubTopic
 
 if TYPE_CHECKING:
-    from causalcast.protocols.vcube.topic import PubSubTopic
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 

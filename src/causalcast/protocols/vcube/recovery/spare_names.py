@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 
 from causalcast.protocols.vcube.recovery.repair import GAP_WAIT_PERIODS
 from causalcast.protocols.vcube.topic import Stage
+from causalcast.protocols.vcube.topology.membership import VCube
 
 if TYPE_CHECKING:
-    from causalcast.protocols.vcube.topology.membership import VCube
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 

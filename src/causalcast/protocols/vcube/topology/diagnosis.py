@@ -22,19 +22,12 @@ Departures from the print: a test is asynchronous, with the length of a round as
 a process is tested by one process of each of its clusters, so up to log2(n) times a round, not "at most once".
 """
 
-from __future__ import annotations
+from collections.abc import Callable
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols.port import WireMessage
+from causalcast.model import ProcessId, ProtocolViolationError, Roster
+from causalcast.protocols.port import Port, Timer, WireMessage
 from causalcast.protocols.vcube.topology.membership import VCube
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port, Timer
 
 ROUND_NS: Final = 1_000_000_000
 """The length of a failure detection round, which is also the time that a tested process has to answer."""

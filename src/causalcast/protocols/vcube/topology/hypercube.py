@@ -11,8 +11,6 @@ that are no members, because there are not 2 ** d of them, are skipped like faul
 | algorithm 1, CHILDREN | `height`, without recursion; then `VCube.destinations` |
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 

@@ -8,20 +8,13 @@ Trees skip suspected members. Suspicions come from the host (`suspect`), or from
 member of each cluster. It has no table of all members.
 """
 
-from __future__ import annotations
+from collections.abc import Sequence
 
-from typing import TYPE_CHECKING
-
-from causalcast.model import NotAMemberError, ProtocolViolationError
+from causalcast.model import NotAMemberError, ProcessId, ProtocolViolationError, Roster
 from causalcast.protocols.layers import Membership
+from causalcast.protocols.port import Port
 from causalcast.protocols.vcube.incarnations import columns_of
 from causalcast.protocols.vcube.topology.hypercube import dimension, everyone, first_child, height
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId, Roster
-    from causalcast.protocols.port import Port
 
 
 class VCube(Membership):

@@ -21,17 +21,13 @@ the same wave. A wave ends at a process when nothing is awaited, and leaves no s
 | acks | `Waves.active`, with a set of clusters where the print counts children |
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection, Sequence
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.port import Port, WireMessage
-    from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.model import ProcessId
+from causalcast.protocols.port import Port, WireMessage
+from causalcast.protocols.vcube.topology.membership import VCube
 
 Key: TypeAlias = tuple[int, int, int, str]
 """The identity of a tree broadcast: its kind, its source's slot or column, its number at the source, and its topic."""

@@ -1,16 +1,12 @@
 """`Callers` keeps a client for each service that a bus has recently called, and counts the outcomes of requests."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.model import CallError
 from causalcast.runtime.bus.services.caller import Caller
-
-if TYPE_CHECKING:
-    from causalcast.runtime.bus.services.carrier import Carrier
+from causalcast.runtime.bus.services.carrier import Carrier
 
 MOST_SERVICES: Final = 4096
 """The most services for which a bus keeps a client. An idle client is dropped to make space for a further service."""

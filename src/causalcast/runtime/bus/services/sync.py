@@ -1,22 +1,16 @@
 """The blocking counterparts of `Service` and `Request`, for `SyncBus`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from causalcast.model import Message
 from causalcast.runtime.api.burst_calls import Burst
-from causalcast.runtime.bus.services.responder import Request
-from causalcast.runtime.bus.sync_reader import SyncReader
+from causalcast.runtime.bus.services.responder import Request, Service
+from causalcast.runtime.bus.subscription import OnGap
+from causalcast.runtime.bus.sync_reader import BusThread, SyncReader
+from causalcast.runtime.bus.topics import Prefix
 from causalcast.runtime.limits import TURN_S
-
-if TYPE_CHECKING:
-    from causalcast.runtime.bus.services.responder import Service
-    from causalcast.runtime.bus.subscription import OnGap
-    from causalcast.runtime.bus.sync_reader import BusThread
-    from causalcast.runtime.bus.topics import Prefix
 
 
 class SyncRequest:

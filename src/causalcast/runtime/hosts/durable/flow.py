@@ -5,16 +5,10 @@ The host adds a link to `full` when a push reaches the link's bound, calls `spen
 send window, so `has_room` needs to count only when the allowance is used up.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.roles.flow import FlowControl
 from causalcast.runtime.limits import UNSTABLE_MESSAGES
-
-if TYPE_CHECKING:
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.links.link import DurableLink
+from causalcast.runtime.links.link import DurableLink
 
 
 class DurableFlow(FlowControl):

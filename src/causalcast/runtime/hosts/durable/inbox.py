@@ -7,6 +7,7 @@ as many. Every change of the queue's order is an input in the journal, so that a
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from causalcast.model import Event, Gap, Stable
@@ -14,12 +15,10 @@ from causalcast.runtime.hosts.inbox import Inbox
 from causalcast.runtime.journal.inputs import Folded, MovedAhead, Unfolded
 from causalcast.runtime.journal.snapshot import HostState, events
 from causalcast.runtime.limits import PENDING_MESSAGES
+from causalcast.runtime.links.link import DurableLink
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.links.link import DurableLink
 
 
 class DurableInbox(Inbox):

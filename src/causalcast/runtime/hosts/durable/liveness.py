@@ -6,18 +6,17 @@ recorded as an input, because no failure detector runs during a replay.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from causalcast.model import MembershipChanged, ProcessId
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.hosts.roles.liveness import Liveness
 from causalcast.runtime.journal.inputs import Noticed
+from causalcast.runtime.transport.health import LinkHealth
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
-    from causalcast.model import MembershipChanged, ProcessId
     from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.transport.health import LinkHealth
 
 
 class DurableLiveness(Liveness):

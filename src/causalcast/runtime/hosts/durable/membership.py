@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.hosts.roles.membership import Membership
 from causalcast.runtime.limits import REDIAL_MOST_S
 from causalcast.runtime.transport.versions import OLDEST_RELEASE
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.durable.host import DurableHost
 
 

@@ -4,15 +4,9 @@
 are not waited for, unless all are silent.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
+from causalcast.runtime.hosts.durable.host import DurableHost
+from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 from causalcast.runtime.hosts.roles.departure import Departure
-
-if TYPE_CHECKING:
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 
 
 class FixedDeparture(Departure):

@@ -4,18 +4,13 @@ The host calls `drop_failed_links` after each input while a link is full. A memb
 started, blocks the senders instead, so it loses nothing.
 """
 
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.hosts.durable.flow import DurableFlow
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
-    from causalcast.runtime.links.link import DurableLink
+from causalcast.runtime.hosts.durable.host import DurableHost
+from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
+from causalcast.runtime.links.link import DurableLink
 
 
 class FixedFlow(DurableFlow):

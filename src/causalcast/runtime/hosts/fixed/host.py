@@ -4,10 +4,11 @@ A member returns only with its latest journal. When two members that have ended 
 in the minority gets `EvictedError`. A process that was itself paused does not suspect the others because of that pause.
 """
 
-from __future__ import annotations
+from collections.abc import Sequence
+from typing import cast
 
-from typing import TYPE_CHECKING, cast
-
+from causalcast.model import ProcessId
+from causalcast.protocols import Stack, WireMessage
 from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.fixed.departure import FixedDeparture
 from causalcast.runtime.hosts.fixed.flow import FixedFlow
@@ -15,18 +16,12 @@ from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 from causalcast.runtime.hosts.fixed.liveness_gossip import with_liveness_gossip
 from causalcast.runtime.hosts.fixed.membership import FixedMembership
 from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
+from causalcast.runtime.hosts.settings import Settings
 from causalcast.runtime.journal.inputs import AnyInput, SuffixDrawn
+from causalcast.runtime.journal.journal import Journal
+from causalcast.runtime.links.link import DurableLink
 from causalcast.runtime.links.mesh import Mesh
 from causalcast.runtime.transport.identity import Identity, new_suffix
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Stack, WireMessage
-    from causalcast.runtime.hosts.settings import Settings
-    from causalcast.runtime.journal.journal import Journal
-    from causalcast.runtime.links.link import DurableLink
 
 
 class FixedHost(DurableHost):

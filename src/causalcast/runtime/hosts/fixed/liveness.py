@@ -5,29 +5,23 @@ nothing waits for a member that has connected before and is now silent. A member
 too, but its messages wait for it, so a full resend buffer then blocks the senders.
 """
 
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.vcube.state import CubeStack
 from causalcast.protocols.vcube.topology.hypercube import everyone
 from causalcast.protocols.vcube.topology.waves import members_of
+from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
 from causalcast.runtime.hosts.fixed.liveness_gossip import LivenessGossip, cube_of
 from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.hosts.fixed.suspicion import Detector
 from causalcast.runtime.journal.inputs import Suspected, Trusted
 from causalcast.runtime.limits import RESEND_FRAMES
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.links.link import DurableLink
-    from causalcast.runtime.links.mesh import Mesh
+from causalcast.runtime.links.link import DurableLink
+from causalcast.runtime.links.mesh import Mesh
 
 
 class FixedLiveness(DurableLiveness):

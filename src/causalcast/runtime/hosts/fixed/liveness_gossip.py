@@ -10,19 +10,24 @@ so it concerns only the first holder of each name. A rumour of silence is never 
 member itself.
 """
 
-from __future__ import annotations
-
+import asyncio
 import logging
 import math
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import Annotated, cast
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
-from causalcast.protocols import WireMessage
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols import Stack, WireMessage
 from causalcast.protocols.parameters import deployed
+from causalcast.protocols.stacks import StackProcess
 from causalcast.protocols.vcube.broadcast.repaired_tree import Known
+from causalcast.protocols.vcube.topology.membership import VCube
+from causalcast.runtime.hosts.durable.host import DurableHost
+from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
+from causalcast.runtime.hosts.fixed.suspicion import Detector
 from causalcast.runtime.limits import (
     ASK_S,
     DETECTIONS,
@@ -30,19 +35,7 @@ from causalcast.runtime.limits import (
     SUSPECT_S,
     UNUSED_S,
 )
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import Stack
-    from causalcast.protocols.stacks import StackProcess
-    from causalcast.protocols.vcube.topology.membership import VCube
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
-    from causalcast.runtime.hosts.fixed.suspicion import Detector
-    from causalcast.runtime.links.link import DurableLink
+from causalcast.runtime.links.link import DurableLink
 
 
 class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):

@@ -3,19 +3,13 @@
 This part has no state: a member counts for as long as its link has not ended.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 from causalcast.model import EvictedError, ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.vcube.state import CubeStack
 from causalcast.runtime.hosts.durable.membership import DurableMembership
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.address import Address
 
 
 class FixedMembership(DurableMembership):

@@ -5,29 +5,21 @@ other sends a `HelloProbe` to ask to be dialled. The dialler also closes a conne
 has carried nothing for `UNUSED_S`. If the other side needs the connection, it probes again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import ASK_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S, UNUSED_S
-from causalcast.runtime.links.mesh import FixedLink, Mesh
-from causalcast.runtime.transport.frames import PARTED, POSTPONEMENTS, LinkError
+from causalcast.runtime.links.mesh import FixedLink, Mesh, MeshHost
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.connection import Connection
+from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.runtime.transport.frames import PARTED, POSTPONEMENTS, Hello, LinkError
+from causalcast.runtime.transport.identity import Identity
+from causalcast.runtime.transport.tls import Tls
 from causalcast.support.waiting import Backoff
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.links.mesh import MeshHost
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.connection import Connection
-    from causalcast.runtime.transport.endpoint import LinkState
-    from causalcast.runtime.transport.frames import Hello
-    from causalcast.runtime.transport.identity import Identity
-    from causalcast.runtime.transport.tls import Tls
 
 
 @dataclass(slots=True)

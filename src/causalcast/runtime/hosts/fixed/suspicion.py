@@ -5,19 +5,13 @@ dialled again at once. The suspicion ends when the peer is heard again. The sile
 counts from the start of the detector. `FixedLiveness` owns the detector, and acts on its verdicts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import ABSENT_S, DETECTIONS, NEXT_BEAT_S, SUSPECT_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.transport.shared_timers import SharedTimers
+from causalcast.runtime.transport.shared_timers import SharedTimers
 
 
 class Detector:

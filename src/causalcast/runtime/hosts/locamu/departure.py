@@ -7,6 +7,7 @@ nodes that leave during the same partition never confirm each other's leave.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
@@ -15,20 +16,18 @@ from causalcast.model.roster import member_name
 from causalcast.protocols.locamu.leaving import able_to_take_over, is_handed_over, owed_counts
 from causalcast.protocols.locamu.locamu import UNKNOWN
 from causalcast.protocols.locamu.messages import Children, Copy, Refresh, Row
+from causalcast.protocols.locamu.process import LoCaMuProcess
 from causalcast.protocols.locamu.shape import LABELLED
+from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.roles.departure import Departure
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.links.mesh import PROBED_PEERS
 from causalcast.runtime.transport.address import Address, InvalidAddressError
+from causalcast.runtime.transport.endpoint import LinkState
 from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
-
-    from causalcast.protocols.locamu.process import LoCaMuProcess
-    from causalcast.runtime.hosts.base import BaseHost
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
-    from causalcast.runtime.transport.endpoint import LinkState
 
 
 class LoCaMuDeparture(Departure):

@@ -17,16 +17,16 @@ import math
 import time
 from typing import TYPE_CHECKING, Final
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.deployments import duplicate_name_reason, twin_conflict
+from causalcast.runtime.hosts.locamu.mesh import TreeMesh
+from causalcast.runtime.hosts.locamu.questions import Locate
 from causalcast.runtime.limits import DISPUTE_S
+from causalcast.runtime.transport.frames import Hello
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
-    from causalcast.runtime.hosts.locamu.mesh import TreeMesh
-    from causalcast.runtime.hosts.locamu.questions import Locate
-    from causalcast.runtime.transport.frames import Hello
 
 LISTED_NAMES: Final = 16
 """The most near nodes that a `Locate` query lists; the first ones by name are chosen."""

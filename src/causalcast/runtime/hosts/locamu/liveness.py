@@ -9,19 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.protocols.locamu.messages import Children
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.limits import SUSPECT_S, UNCONNECTED_S
+from causalcast.runtime.transport.endpoint import LinkState
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
-    from causalcast.runtime.transport.endpoint import LinkState
 
 
 class LoCaMuLiveness(DurableLiveness):

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
@@ -23,19 +24,17 @@ from causalcast.runtime.hosts.locamu.bootstrap import MAY_FOUND, THROUGH_PARENT
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import Lifecycle
+from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import GRACE_S, JOIN_S, SUSPECT_S
+from causalcast.runtime.links.link import DurableLink
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.address_book import BookEntry
 from causalcast.runtime.transport.frames import EARLY, EVICTED, OUTDATED, PARTED, REFUSED, Hello, LinkError
 from causalcast.runtime.transport.identity import new_suffix
 from causalcast.runtime.transport.joining import NOT_IN_YET, ContactLostError, JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
-    from causalcast.runtime.journal.snapshot import DynamicHostState
-    from causalcast.runtime.links.link import DurableLink
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.address_book import BookEntry
 
 UNMET_BRANCH_S: Final = 40.0
 """How long a new root waits for nodes on other branches that its contact has never met, before they are evicted.

@@ -1,7 +1,5 @@
 """The queries and answers that LoCaMu's nodes exchange in RPCs, outside their links and journals."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import msgspec

@@ -16,31 +16,25 @@ If nodes can never dial past their parent, a fault tolerance of f = 0 saves thes
 replaced node must then join again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Callable
+from typing import Final
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
+from causalcast.protocols.locamu.neighbourhood import Neighbourhood
 from causalcast.protocols.locamu.shape import fork, is_within, on_way
+from causalcast.runtime.hosts.durable.host import DurableHost
+from causalcast.runtime.hosts.locamu.mesh import TreeMesh
 from causalcast.runtime.hosts.locamu.questions import Locate, TunnelEnds
-from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Chunk
+from causalcast.runtime.hosts.locamu.tunnel import CHUNK, Chunk, TunnelConnection
 from causalcast.runtime.limits import RESTING_S
+from causalcast.runtime.links.rpc import Rpc
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EARLY, LinkError
 from causalcast.support.waiting import Backoff
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.locamu.neighbourhood import Neighbourhood
-    from causalcast.runtime.hosts.durable.host import DurableHost
-    from causalcast.runtime.hosts.locamu.mesh import TreeMesh
-    from causalcast.runtime.hosts.locamu.tunnel import TunnelConnection
-    from causalcast.runtime.links.rpc import Rpc
-    from causalcast.runtime.transport.address import Address
 
 DIRECT_S: Final = 2.0
 """How long a direct dial may take to reach a node that is known to run, before a tunnel is opened instead."""

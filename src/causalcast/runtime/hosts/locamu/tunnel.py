@@ -7,24 +7,18 @@ Flow control is by credit, from end to end. The RPCs are therefore always read, 
 `WINDOW_BYTES` for each direction. `relays` decides when there is a tunnel.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING, Annotated, Any, Final, Protocol
+from collections.abc import Callable
+from typing import Annotated, Any, Final, Protocol
 
 import msgspec
 
+from causalcast.model import ProcessId
 from causalcast.runtime.links.member_link import MemberLink
-from causalcast.runtime.transport.connection import ByteCounts, Connection
+from causalcast.runtime.links.rpc import Rpc
+from causalcast.runtime.transport.connection import ByteCounts, Connection, ConnectionOwner
 from causalcast.runtime.transport.frames import REFUSED, LinkError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.links.rpc import Rpc
-    from causalcast.runtime.transport.connection import ConnectionOwner
 
 CHUNK_BYTES: Final = 4 * 2**10
 """The most bytes in a tunnel's chunk.

@@ -10,16 +10,11 @@ The monotonic clock stands still while a laptop sleeps, and the time of day may 
 an absence. A time of day that is set forward costs one reconnection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from causalcast.runtime.limits import ABSENCE_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 class AbsenceWatch:

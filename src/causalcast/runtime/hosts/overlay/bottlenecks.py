@@ -4,17 +4,13 @@ A backlog comes and goes under a steady load, so the pauses for one neighbour ar
 end of its link is slow. The member on the slow network link is the one that all reports have in common.
 """
 
-from __future__ import annotations
-
 import logging
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
+from causalcast.model import ProcessId
 
 REPORTED_AFTER_S: Final = 10.0
 """A neighbour is reported as a bottleneck once its link has paused the senders for this many seconds in total."""

@@ -5,19 +5,14 @@ A session alone would understate the lag, since it knows only when the messages 
 A new link begins with what its peer lacks, and a lazy link of CPTCast is sent its whole queue when it joins the tree.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.safelinks import SafeLinks
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.safelinks import SafeLinks
-    from causalcast.runtime.hosts.overlay.session import Session
-    from causalcast.runtime.hosts.overlay.sessions import Sessions
+from causalcast.runtime.hosts.overlay.session import Session
+from causalcast.runtime.hosts.overlay.sessions import Sessions
 
 _DELIVERED: Final = "delivered messages"
 _PER_PEER: Final = 16

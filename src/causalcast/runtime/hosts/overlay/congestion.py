@@ -14,14 +14,17 @@ and `health` treats the peer as lagging. A peer that has lagged lately begins in
 Without a backlog, nothing here runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import ProcessId
+from causalcast.protocols.overlay.safelinks import SafeLinks
 from causalcast.runtime.hosts.overlay.bottlenecks import BottleneckReport
+from causalcast.runtime.hosts.overlay.session import Session
+from causalcast.runtime.hosts.overlay.sessions import Sessions
 from causalcast.runtime.limits import (
     HEALTHY_BYTES_PER_S,
     LAG_S,
@@ -32,14 +35,6 @@ from causalcast.runtime.limits import (
     SESSION_ROOM,
 )
 from causalcast.runtime.transport.frames import STUCK
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.safelinks import SafeLinks
-    from causalcast.runtime.hosts.overlay.session import Session
-    from causalcast.runtime.hosts.overlay.sessions import Sessions
 
 _LENGTHS: Final = 8
 """The number of possible pause lengths. A pause's id is `serial * _LENGTHS + doublings of PAUSE_LEAST_S`."""

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final
 
 from causalcast.model import MembershipChanged, ProcessId
 from causalcast.runtime.hosts.overlay.handover import LATE_S
 from causalcast.runtime.hosts.roles.departure import Departure
 from causalcast.runtime.limits import CONFIRM_SOON_S
+from causalcast.runtime.transport.endpoint import LinkState
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
-
     from causalcast.runtime.hosts.overlay.host import OverlayHost
-    from causalcast.runtime.transport.endpoint import LinkState
 
 OWED: Final = ("waiting", "buffered")
 """The names of the protocol's tables that hold messages which no other member may have received yet."""

@@ -16,12 +16,12 @@ import time
 from typing import TYPE_CHECKING
 
 from causalcast.model import NoRoomError, ProcessId
+from causalcast.runtime.hosts.overlay.session import Session
 from causalcast.runtime.hosts.roles.flow import FlowControl
 from causalcast.runtime.limits import ALONE_S
 
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.overlay.host import OverlayHost
-    from causalcast.runtime.hosts.overlay.session import Session
 
 
 class OverlayFlow(FlowControl):

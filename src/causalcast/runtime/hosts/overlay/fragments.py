@@ -3,8 +3,6 @@
 Only lists of per-origin message counts can exceed the limit, if many members have sent lately and the limit is small.
 """
 
-from __future__ import annotations
-
 from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import SESSION_BYTES
 from causalcast.runtime.transport.frames import LinkError

@@ -9,17 +9,11 @@ An announcement blocks its link until it is answered. In a busy group the wait w
 bound, and writes are shared there anyway. So beyond `HELD_FRAMES` in a period, nothing waits until that period ends.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
+from causalcast.runtime.hosts.overlay.session import Session
 from causalcast.runtime.limits import HELD_FRAMES, HOLD_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.runtime.hosts.overlay.session import Session
 
 
 class HeldWrites:

@@ -6,6 +6,7 @@ before they end a slow session, and `absence` calls `was_away` after this proces
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -16,8 +17,6 @@ from causalcast.runtime.limits import QUEUED_EVENTS
 from causalcast.runtime.transport.frames import STUCK, LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
     from causalcast.runtime.hosts.overlay.host import OverlayHost
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -17,16 +18,14 @@ from causalcast.protocols.overlay.membership.partial_view import Overlay
 from causalcast.protocols.unattended import evicted_s
 from causalcast.runtime.hosts.overlay.restarts import STARTED_NAME_BYTES, STARTS, Outdated
 from causalcast.runtime.hosts.overlay.rows import ReplicatedRows, WantRows
+from causalcast.runtime.hosts.overlay.session import Session
 from causalcast.runtime.hosts.roles.membership import Membership
 from causalcast.runtime.limits import JOIN_S
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.joining import ContactLostError, JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
-
     from causalcast.runtime.hosts.overlay.host import OverlayHost
-    from causalcast.runtime.hosts.overlay.session import Session
-    from causalcast.runtime.transport.address import Address
 
 _PROGRESS_BYTES: Final = 4096
 """The least that a contact must send per `JOIN_S` for a join to go on. Heartbeats and refusals are far smaller."""

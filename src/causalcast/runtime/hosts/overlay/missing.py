@@ -8,20 +8,15 @@ A member forgets a name after `MISSED_S`, but only while it has a neighbour and 
 its own partition that is isolated. So a dead seed stays missing.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import MISSED_S
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-
-    from causalcast.model import ProcessId
 
 MISSING_NAMES: Final = 16
 """The most missing members to remember; the latest are kept. One missing member is enough to refuse a leave."""

@@ -16,21 +16,16 @@ tokyo's `seed` as `seed+00000002`, and tokyo's `seed+00000001` as `seed`.
 A message's id always has the long form, `seed+00000001:7`, on which all members agree.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import SUFFIX_BITS, RunRoster, member_name
+from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import ORIGIN_RUNS, TOLD_NAMES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import WireMessage
 
 _FORGET_TRIES: Final = 4
 """The most old names to consider for eviction from the table each time a new name is added."""

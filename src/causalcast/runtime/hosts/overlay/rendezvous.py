@@ -14,18 +14,13 @@ For example, m1 and m3 join through seed a, and m2 and m4 through seed b. Both s
 seeds crash, m2 and m4 link to m1.
 """
 
-from __future__ import annotations
-
 import time
+from collections.abc import Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import BOOK_ENTRIES, SEEK_ADDRESSES
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId
 
 MIXING_S: Final = 60.0
 """The time after which a joiner's links no longer depend on its contact: six rounds of the membership protocol."""

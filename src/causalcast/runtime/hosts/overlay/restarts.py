@@ -18,24 +18,18 @@ only when it sends message 11. It says that 10 messages are outdated, and the su
 Cost: at most `MARKS` pairs of numbers, and O(kept messages) for a restart.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from array import array
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
-from causalcast.model import Gap
+from causalcast.model import Gap, ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols import WireMessage
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.overlay.safelinks import SafeLinks
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.frames import Hello
+from causalcast.protocols.overlay.safelinks import SafeLinks
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.frames import Hello
 
 MARK_S: Final = 0.1
 """The resolution, in seconds, with which delivery times are recorded."""

@@ -5,21 +5,15 @@ So while no address of its list answers, a bus calls them all every `SEED_CALL_S
 members that notice the loss make these calls, which are the seed's former neighbours.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Coroutine
+from typing import Any
 
+from causalcast.model import ProcessId
+from causalcast.runtime.hosts.overlay.sessions import Sessions
 from causalcast.runtime.limits import SEED_CALL_S, SEEK_ADDRESSES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-    from typing import Any
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.overlay.sessions import Sessions
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.join_list import JoinList
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.join_list import JoinList
 
 
 class SeedCalls:

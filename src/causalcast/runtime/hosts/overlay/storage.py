@@ -7,17 +7,16 @@ and the rules for writing. Without a journal, this class acts as its base class 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from causalcast.runtime.hosts.overlay.saved_state import SavedState, open_saved_state
 from causalcast.runtime.hosts.storage import Storage
+from causalcast.runtime.journal.database import JournalOwner
 from causalcast.runtime.limits import LAST_FRAMES_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from causalcast.runtime.hosts.overlay.host import OverlayHost
-    from causalcast.runtime.journal.database import JournalOwner
 
 
 class OverlayStorage(Storage):

@@ -11,18 +11,17 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING
 
+from causalcast.model import MembershipChanged, ProcessId
 from causalcast.runtime.limits import ABSENT_S, LINGER_S
+from causalcast.runtime.transport.address import Address
+from causalcast.runtime.transport.endpoint import LinkState
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
-
-    from causalcast.model import MembershipChanged, ProcessId
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.address import Address
-    from causalcast.runtime.transport.endpoint import LinkState
 
 
 class Departure(ABC):

@@ -9,9 +9,10 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING
 
+from causalcast.runtime.hosts.status import ObstacleKind
+
 if TYPE_CHECKING:
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.hosts.status import ObstacleKind
 
 
 class FlowControl(ABC):

@@ -8,21 +8,20 @@ wrong and may end. Removing a member permanently is the task of the membership r
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
 from causalcast.protocols.registry import refusal
 from causalcast.runtime.hosts.lag_watch import LagWatch, Unacknowledged
 from causalcast.runtime.hosts.peers import DOWN, PeerStatus, PeerTable
+from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.runtime.transport.health import LinkHealth
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.endpoint import LinkState
-    from causalcast.runtime.transport.health import LinkHealth
 
 
 class Liveness(ABC):

@@ -7,18 +7,17 @@ evict members, and reads `is_evicted` and `left` to end iteration. Once either i
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from causalcast.model import EvictedError, MembershipChanged, NotAMemberError, ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.registry import refusal, require
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
     from causalcast.runtime.hosts.base import BaseHost
-    from causalcast.runtime.transport.address import Address
 
 
 class Membership(ABC):

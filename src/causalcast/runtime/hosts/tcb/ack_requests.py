@@ -17,16 +17,15 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.journal.inputs import AnsweredRequests
 from causalcast.runtime.limits import ACK_REQUEST_HOLD_S, ACK_REQUESTS
 from causalcast.runtime.transport.frames import ask_taken_frame
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
 
 

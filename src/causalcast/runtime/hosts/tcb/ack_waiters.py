@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right, insort
+from collections.abc import Awaitable, Callable
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+from causalcast.model import ProcessId
+from causalcast.runtime.hosts.tcb.ack_requests import AckRequests
 
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.tcb.ack_requests import AckRequests
+if TYPE_CHECKING:
     from causalcast.runtime.hosts.tcb.core import MemberCore
 
 _COUNTER: Final = itemgetter(0)

@@ -6,17 +6,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId, Tag
 from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.tcb.ack_requests import AckRequests
 from causalcast.runtime.hosts.tcb.ack_waiters import AckWaiters
 from causalcast.runtime.transport.identity import is_expected_back
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from causalcast.model import ProcessId, Tag
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
 

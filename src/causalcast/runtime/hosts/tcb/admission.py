@@ -24,18 +24,17 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.state import StateTable, TableCopy
 from causalcast.runtime.hosts.tcb.transfer import StateTransfer
 from causalcast.runtime.journal.inputs import Admitted, JoinerRefused, Suspected
 from causalcast.runtime.limits import ADMITTED_AT_ONCE, COPY_S, DRAIN_S, HANDSHAKE_S, RESUME_S, SETTLE_S
-from causalcast.runtime.links.rpc import Fetch, PeerAnswer, Question
+from causalcast.runtime.links.rpc import Fetch, PeerAnswer, Question, Rpc
 from causalcast.runtime.transport.frames import EARLY, LinkError, PeerClosedError
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.links.rpc import Rpc
 
 
 class Admission:

@@ -29,6 +29,7 @@ import logging
 import secrets
 import time
 from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
@@ -63,8 +64,6 @@ from causalcast.runtime.transport.joining import ContactLostError, JoinError, Na
 from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
-
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
 Replies: TypeAlias = dict[Address, PeerAnswer | LinkError]

@@ -19,35 +19,28 @@ Like all output, a request and its reply wait until their member's journal is sy
 an *early* call do not wait, unless they are queued behind other output that does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging
 import secrets
 import time
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final
 
 import msgspec
 
-from causalcast.model import CallError
+from causalcast.model import CallError, ProcessId
 from causalcast.runtime.limits import ABSENT_S, CALL_WINDOW_BYTES, KEPT_REPLIES, PATIENT_CALL_S
-from causalcast.runtime.links.rpc import OpenCallLine
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.runtime.links.rpc import OpenCallLine, Rpc
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.support.waiting import SLOW_POLL_S, poll_until
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
-    from causalcast.runtime.links.rpc import Rpc
-
-    Handler: TypeAlias = Callable[[ProcessId, bytes], Awaitable[bytes]]
-    Lane: TypeAlias = tuple[ProcessId, bool]
-    """The key of a connection for calls: the peer, and whether the connection is for bulk calls."""
+type Handler = Callable[[ProcessId, bytes], Awaitable[bytes]]
+type Lane = tuple[ProcessId, bool]
+"""The key of a connection for calls: the peer, and whether the connection is for bulk calls."""
 
 logger = logging.getLogger("causalcast")
 

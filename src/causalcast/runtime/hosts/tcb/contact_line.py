@@ -8,22 +8,17 @@ A member that has called this process as its seed is not dialled, since it may b
 connections itself, see `seed_lines`.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import ASK_S, HANDSHAKE_S, SEARCHED_ADDRESSES
-from causalcast.runtime.links.rpc import DialJoiner
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.runtime.links.rpc import DialJoiner, Fetch, PeerAnswer, Question, Rpc
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
-    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
-    from causalcast.runtime.links.rpc import Fetch, PeerAnswer, Question, Rpc
-    from causalcast.runtime.transport.address import Address
 
 _OFFERING_VERSION: Final = 12
 """The first wire version in which a member opens reverse connections for a seed that joins through it."""

@@ -1,20 +1,16 @@
 """This module declares a narrow interface to TCB's host. Its users get all other dependencies as arguments."""
 
-from __future__ import annotations
+from collections.abc import Callable
+from typing import Protocol
 
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.protocol import TCBProtocol
-    from causalcast.runtime.hosts.settings import Settings
-    from causalcast.runtime.hosts.storage import Storage
-    from causalcast.runtime.hosts.tcb.liveness import TCBLiveness
-    from causalcast.runtime.hosts.tcb.membership import TCBMembership
-    from causalcast.runtime.journal.inputs import AnyInput
-    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.model import ProcessId
+from causalcast.protocols.tcb.protocol import TCBProtocol
+from causalcast.runtime.hosts.settings import Settings
+from causalcast.runtime.hosts.storage import Storage
+from causalcast.runtime.hosts.tcb.liveness import TCBLiveness
+from causalcast.runtime.hosts.tcb.membership import TCBMembership
+from causalcast.runtime.journal.inputs import AnyInput
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 
 
 class MemberCore(Protocol):

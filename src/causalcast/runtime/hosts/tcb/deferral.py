@@ -19,15 +19,14 @@ the protocol and the journal, a deferred phantom is a timer that fires late.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 from causalcast.runtime.limits import COLLECTED_DEFERRAL_BEATS, DEFERRAL_BEATS, HEARTBEAT_S, PROMPT_PHANTOMS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 
 
 class Deferral:

@@ -11,10 +11,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
 from causalcast.model import Lost, MembershipChanged, ProcessId
+from causalcast.protocols.tcb.protocol import TCBProtocol
 from causalcast.protocols.tcb.wire.digests import suffix_of
+from causalcast.runtime.hosts.base import BaseHost
 from causalcast.runtime.hosts.roles.departure import Departure
 from causalcast.runtime.hosts.tcb import lost
 from causalcast.runtime.hosts.tcb.handover import wait_for_handover
@@ -22,15 +25,11 @@ from causalcast.runtime.hosts.tcb.stage import MemberStage
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.lifecycle import RejoinState
 from causalcast.runtime.limits import HANDOVER_S, LEAVE_LINGER_S, RECEIPT_S
+from causalcast.runtime.links.link import DurableLink
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.protocols.tcb.protocol import TCBProtocol
-    from causalcast.runtime.hosts.base import BaseHost
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.links.link import DurableLink
 
 
 class TCBDeparture(Departure):

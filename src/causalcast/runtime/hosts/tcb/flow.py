@@ -28,19 +28,17 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast.model import NoRoomError
+from causalcast.model import NoRoomError, ProcessId
 from causalcast.runtime.hosts.durable.flow import DurableFlow
+from causalcast.runtime.hosts.status import ObstacleKind
 from causalcast.runtime.limits import BUS_BACKLOG_BYTES, EVENTS_AT_ONCE, RESEND_BYTES, UNSTABLE_MESSAGES, VOTING_S
+from causalcast.runtime.links.link import DurableLink
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.status import ObstacleKind
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.links.link import DurableLink
 
 _POLL_INTERVAL_S: Final = 0.1
 """The interval at which a lagging member is polled, to see whether it has become unreachable."""

@@ -23,12 +23,13 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from causalcast.model import NotAMemberError
+from causalcast.model import NotAMemberError, ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.split_brain import SPLIT_BRAIN_S
 from causalcast.protocols.tcb.forks import Findings, ForkVerdict, HistorySummary, verdict
@@ -45,16 +46,12 @@ from causalcast.runtime.limits import (
     SILENCE_S,
     STANDSTILL_MOST_S,
 )
-from causalcast.runtime.links.rpc import ANSWER, Compare, PeerAnswer, ProbeOtherGroup, Question, Resync
+from causalcast.runtime.links.rpc import ANSWER, Compare, PeerAnswer, ProbeOtherGroup, Question, Resync, Rpc
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.links.rpc import Rpc
 
 
 class Examination(msgspec.Struct, frozen=True):

@@ -15,17 +15,16 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
+from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
 from causalcast.runtime.limits import HANDOVER_QUESTION_S
 from causalcast.support.waiting import SLOW_POLL_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
 
 
 async def wait_for_handover(host: MemberCore, forks: ForkDetector, absent: Callable[[], Collection[ProcessId]]) -> None:

@@ -16,32 +16,27 @@ import logging
 import random
 import time
 from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from causalcast.model import LastHolderError, TopicError
+from causalcast.model import LastHolderError, ProcessId, TopicError
 from causalcast.model.roster import member_name
 from causalcast.protocols.tcb.multicast.holders import COMING, GOING, HOLDING
-from causalcast.protocols.tcb.multicast.layer import TopicCut
-from causalcast.runtime.hosts.state import TableCopy
+from causalcast.protocols.tcb.multicast.layer import Multicast, TopicCut
+from causalcast.runtime.hosts.state import StateTable, TableCopy
+from causalcast.runtime.hosts.tcb.reachability import Reachability
 from causalcast.runtime.hosts.tcb.transfer import chunks_of, whole_rows
 from causalcast.runtime.journal.inputs import HoldingStep, Installed
 from causalcast.runtime.limits import ABSENT_S, ASK_AGAIN_S, ASK_S, CUT_S, SILENCE_S, STATE_CHUNK_BYTES
-from causalcast.runtime.links.rpc import ROWS, FetchTopic, PeerAnswer, Question
+from causalcast.runtime.links.rpc import ROWS, FetchTopic, PeerAnswer, Question, Rpc
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.multicast.layer import Multicast
-    from causalcast.runtime.hosts.state import StateTable
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability import Reachability
-    from causalcast.runtime.links.rpc import Rpc
-    from causalcast.runtime.transport.address import Address
 
 
 class Round(msgspec.Struct, frozen=True):

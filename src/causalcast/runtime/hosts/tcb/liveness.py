@@ -6,6 +6,7 @@ consumed, which the protocol's ledger knows, and not the frames in its link. Thi
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -14,13 +15,11 @@ from causalcast.model import MembershipChanged, ProcessId, Tag
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.hosts.tcb.reachability.link_report import described
+from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.runtime.transport.health import LinkHealth
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.transport.endpoint import LinkState
-    from causalcast.runtime.transport.health import LinkHealth
 
 
 class TCBLiveness(DurableLiveness):

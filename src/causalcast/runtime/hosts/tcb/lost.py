@@ -18,23 +18,17 @@ again.
 A member that must resynchronize stops at once, so that its list cannot grow while it copies the state.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
-from causalcast.model import Dot, Lost
+from causalcast.model import Dot, Lost, ProcessId
 from causalcast.model.roster import member_name
+from causalcast.protocols.tcb.protocol import TCBProtocol
 from causalcast.protocols.tcb.wire.digests import Fate
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.protocol import TCBProtocol
-    from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
-    from causalcast.runtime.journal.lifecycle import RejoinState
+from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
+from causalcast.runtime.journal.lifecycle import RejoinState
 
 REFUTED: Final = -1
 """The marker for a discarded message whose dot the group uses for another message.

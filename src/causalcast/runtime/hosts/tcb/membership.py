@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -26,14 +27,12 @@ from causalcast.runtime.hosts.tcb.stage import ENDS, MemberStage, stage_of
 from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.lifecycle import HAS_LEFT, WAS_EVICTED, Lifecycle
 from causalcast.runtime.limits import ASK_S, DROP_LINK_S
+from causalcast.runtime.links.member_link import MemberLink
 from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import EVICTED, LEAVING
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.links.member_link import MemberLink
 
 
 class TCBMembership(DurableMembership):

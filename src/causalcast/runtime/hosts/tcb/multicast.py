@@ -9,10 +9,10 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId, Tag
 from causalcast.runtime.journal import inputs
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId, Tag
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
 

@@ -4,26 +4,20 @@ The host adds each message that it sends, and pushes the open span before it wri
 sequence number for each message, so a replay, which makes no spans, assigns identical numbers.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from causalcast.model import ProtocolViolationError
+from causalcast.model import ProcessId, ProtocolViolationError
+from causalcast.protocols import WireMessage
 from causalcast.protocols.tcb.wire.messages import DottedMessage
 from causalcast.protocols.tcb.wire.spans import SPAN_LEAST, SPAN_MOST, MessageSpan
 from causalcast.runtime.limits import SPAN_BYTES
+from causalcast.runtime.links.member_link import MemberLink
 from causalcast.runtime.links.span_frames import CONTENT_START, SpanFrame, frames_in, span_body
 from causalcast.runtime.transport.frames import data_frame
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols import WireMessage
-    from causalcast.runtime.links.member_link import MemberLink
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(MessageSpan).decode

@@ -7,6 +7,7 @@ after.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 from causalcast.model import (
     CausalcastError,
     Delivered,
+    Event,
     Lost,
     MembershipChanged,
     Message,
@@ -26,18 +28,14 @@ from causalcast.runtime.journal import inputs
 from causalcast.runtime.journal.earlier.inputs import GivenStates
 from causalcast.runtime.journal.journal import JournalError
 from causalcast.runtime.journal.lifecycle import WAS_EVICTED, RejoinState
+from causalcast.runtime.journal.snapshot import HostState, RecoveredSteps, SentMessage
 from causalcast.runtime.journal.threads import in_thread
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import TypeAlias
-
-    from causalcast.model import Event
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.journal.snapshot import HostState, RecoveredSteps, SentMessage
 
-    Step: TypeAlias = tuple[int, SentMessage | Event | None] | None
-    """The time of a replayed input and its step in the trace, or `None` if the trace has no step for it."""
+type Step = tuple[int, SentMessage | Event | None] | None
+"""The time of a replayed input and its step in the trace, or `None` if the trace has no step for it."""
 
 
 class HostRecovery:

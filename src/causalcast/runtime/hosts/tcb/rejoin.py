@@ -19,8 +19,11 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from causalcast.model.roster import member_name
+from causalcast.runtime.hosts.tcb.bootstrap import Replies
+from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
 from causalcast.runtime.hosts.tcb.lost import with_unconfirmed
 from causalcast.runtime.journal.inputs import Revived
+from causalcast.runtime.journal.lifecycle import RejoinState
 from causalcast.runtime.limits import ASK_AGAIN_S, JOIN_S, REDIAL_FIRST_S
 from causalcast.runtime.links.rpc import PeerAnswer
 from causalcast.runtime.transport.address import Address
@@ -28,10 +31,7 @@ from causalcast.runtime.transport.frames import LinkError
 from causalcast.support.waiting import Backoff
 
 if TYPE_CHECKING:
-    from causalcast.runtime.hosts.tcb.bootstrap import Replies
-    from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.journal.lifecycle import RejoinState
 
 
 class Rejoin:

@@ -3,14 +3,17 @@
 The host calls it once for each incoming RPC. It keeps no state between RPCs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.runtime.hosts.tcb.admission import Admission
+from causalcast.runtime.hosts.tcb.calls import CallLines
+from causalcast.runtime.hosts.tcb.contact_line import ContactLines
+from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
+from causalcast.runtime.hosts.tcb.holding import Holding
+from causalcast.runtime.hosts.tcb.reachability import Reachability
 from causalcast.runtime.limits import HANDSHAKE_S
 from causalcast.runtime.links.rpc import (
     REQUEST,
@@ -21,17 +24,10 @@ from causalcast.runtime.links.rpc import (
     OpenCallLine,
     OpenRelay,
     Question,
+    Request,
+    Rpc,
 )
 from causalcast.runtime.transport.frames import LinkError
-
-if TYPE_CHECKING:
-    from causalcast.runtime.hosts.tcb.admission import Admission
-    from causalcast.runtime.hosts.tcb.calls import CallLines
-    from causalcast.runtime.hosts.tcb.contact_line import ContactLines
-    from causalcast.runtime.hosts.tcb.fork_detector import ForkDetector
-    from causalcast.runtime.hosts.tcb.holding import Holding
-    from causalcast.runtime.hosts.tcb.reachability import Reachability
-    from causalcast.runtime.links.rpc import Request, Rpc
 
 
 @dataclass(frozen=True, slots=True)

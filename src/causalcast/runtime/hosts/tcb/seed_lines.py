@@ -11,20 +11,18 @@ So the steps of a join do not depend on who dials. `ContactLines` is the seed's 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import HANDSHAKE_S, REDIAL_FIRST_S
-from causalcast.runtime.links.rpc import ACCEPTANCE, REQUEST, DialJoiner, Fetch, OfferLine, Question
+from causalcast.runtime.links.rpc import ACCEPTANCE, REQUEST, DialJoiner, Fetch, OfferLine, Question, Request, Rpc
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.links.rpc import Request, Rpc
-    from causalcast.runtime.transport.address import Address
 
 
 class SeedLines:

@@ -6,12 +6,15 @@ The host calls it periodically, and whenever the recorder wants to replace the j
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from causalcast.runtime.journal.journal import JournalError
+from causalcast.model import ProcessId
+from causalcast.runtime.journal import inputs
+from causalcast.runtime.journal.journal import Journal, JournalError
 from causalcast.runtime.journal.rest import IdleDetector
 from causalcast.runtime.journal.snapshot import DynamicHostState
 from causalcast.runtime.limits import (
@@ -20,12 +23,7 @@ from causalcast.runtime.limits import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.host import TCBHost
-    from causalcast.runtime.journal import inputs
-    from causalcast.runtime.journal.journal import Journal
 
 
 class HostSnapshots:

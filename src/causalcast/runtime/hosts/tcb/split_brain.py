@@ -29,26 +29,24 @@ import contextlib
 import logging
 import math
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.deployments import ForeignAddresses, duplicate_name_reason, twin_conflict
 from causalcast.protocols.split_brain import SPLIT_BRAIN_S, Claimant, loses_split_brain
 from causalcast.runtime.journal.inputs import RemovalNoticed
 from causalcast.runtime.limits import ASK_S, CALL_BACK_S, DISPUTE_S, SEARCHED_ADDRESSES, SEED_CALL_S, SESSIONS
-from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, GroupStanding, ProbeOtherGroup, start_of
+from causalcast.runtime.links.rpc import ANSWER, ANY_NAME, GroupStanding, PeerAnswer, ProbeOtherGroup, start_of
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.runtime.transport.identity import is_replaceable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.links.rpc import PeerAnswer
-    from causalcast.runtime.transport.address import Address
 
 
 _NOTHING_TO_LOSE: Final = "no member of its group has a journal or a state"

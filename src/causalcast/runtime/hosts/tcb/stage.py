@@ -5,16 +5,11 @@ can differ for a moment. A joiner is a member for the protocol once a majority h
 `JOINING` until its application has consumed the event of that join, so it admits nobody and gives no state before.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from causalcast.runtime.journal.lifecycle import WAS_EVICTED
-
-if TYPE_CHECKING:
-    from causalcast.protocols.tcb.protocol import TCBProtocol
-    from causalcast.runtime.journal.lifecycle import Lifecycle
+from causalcast.protocols.tcb.protocol import TCBProtocol
+from causalcast.runtime.journal.lifecycle import WAS_EVICTED, Lifecycle
 
 
 class MemberStage(Enum):

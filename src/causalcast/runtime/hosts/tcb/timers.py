@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.protocols import Timer
 from causalcast.protocols.tcb.state.phantoms import PHANTOM_TIMER
 from causalcast.runtime.hosts.timers import Timers
 
 if TYPE_CHECKING:
-    from causalcast.protocols import Timer
     from causalcast.runtime.hosts.tcb.host import TCBHost
 
 

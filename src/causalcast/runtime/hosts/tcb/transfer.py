@@ -5,22 +5,15 @@ are not acknowledged, which `STATE_WINDOW_BYTES` bounds, and resumes after the j
 The module has no input or output.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from causalcast.runtime.hosts.state import TableCopy
 from causalcast.runtime.limits import STATE_CHUNK_BYTES, STATE_CHUNK_ROWS
-from causalcast.runtime.links.rpc import RowChunk
+from causalcast.runtime.links.rpc import Fetch, RowChunk
 from causalcast.runtime.transport.frames import LinkError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.runtime.hosts.state import TableCopy
-    from causalcast.runtime.links.rpc import Fetch
 
 
 class StateTransfer:

@@ -7,16 +7,15 @@ a proxy that restarts loses nothing, and the detour only costs copies.
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.journal.inputs import Suspected, Trusted
 from causalcast.runtime.limits import UNCONNECTED_S
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Iterable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.vcube.host import VCubeHost
 
 

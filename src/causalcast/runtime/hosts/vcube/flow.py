@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.runtime.hosts.fixed.flow import FixedFlow
 from causalcast.runtime.journal.inputs import Lapsed
 from causalcast.runtime.limits import RETAINED_BYTES, SHORT_QUEUE_BYTES
+from causalcast.runtime.links.link import DurableLink
 from causalcast.runtime.transport.frames import CROSSED, LinkError
 
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.vcube.host import VCubeHost
-    from causalcast.runtime.links.link import DurableLink
 
 
 class VCubeFlow(FixedFlow):

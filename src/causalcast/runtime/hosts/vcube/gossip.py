@@ -7,18 +7,17 @@ too. Each peer is told each fact once per connection. A group whose initial memb
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.runtime.hosts.fixed.liveness_gossip import report_two_incarnations
 from causalcast.runtime.hosts.vcube.messages import Holder, Holders
 from causalcast.runtime.journal.inputs import Met
+from causalcast.runtime.links.link import DurableLink
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from causalcast.runtime.hosts.vcube.host import VCubeHost
-    from causalcast.runtime.links.link import DurableLink
 
 
 class Gossip:

@@ -7,23 +7,22 @@ join, which must be its first event.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model import MembershipChanged, ProcessId
 from causalcast.model.roster import member_name
 from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
+from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.hosts.vcube.slow_subscribers import SlowSubscribers
+from causalcast.runtime.links.mesh import Mesh
+from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.runtime.transport.health import LinkHealth
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
-    from causalcast.model import MembershipChanged, ProcessId
-    from causalcast.runtime.hosts.lag_watch import Unacknowledged
     from causalcast.runtime.hosts.vcube.host import VCubeHost
-    from causalcast.runtime.links.mesh import Mesh
-    from causalcast.runtime.transport.endpoint import LinkState
-    from causalcast.runtime.transport.health import LinkHealth
 
 
 class VCubeLiveness(FixedLiveness):

@@ -18,10 +18,12 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
 from causalcast.model.roster import SUFFIX_BITS, member_name
+from causalcast.protocols.stacks import StackProcess
 from causalcast.protocols.vcube.incarnations import column_of, origin_of
 from causalcast.protocols.vcube.recovery.claim import Claim
 from causalcast.runtime.hosts.fixed.membership import FixedMembership
@@ -32,9 +34,6 @@ from causalcast.runtime.transport.frames import OUTDATED, LinkError
 from causalcast.runtime.transport.joining import JoinError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast.protocols.stacks import StackProcess
     from causalcast.runtime.hosts.vcube.host import VCubeHost
 
 _ASK_AGAIN_S: Final = 0.5

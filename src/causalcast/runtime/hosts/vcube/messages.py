@@ -1,7 +1,5 @@
 """The hosts of `vcube-ps` send these messages to each other."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 import msgspec

@@ -7,21 +7,16 @@ shows itself on the publisher's own link to it: frames stay unacknowledged there
 queue of that member's network link. The child is examined first, since a slow relay delays all behind it.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
 
+from causalcast.model import ProcessId
+from causalcast.protocols.vcube.vcube_ps import VCubePS
 from causalcast.runtime.hosts.fixed.sparse_mesh import SparseMesh
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.limits import LAG_WARNING_S, SUSPECT_S
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.vcube.vcube_ps import VCubePS
-    from causalcast.runtime.links.mesh import Mesh
+from causalcast.runtime.links.mesh import Mesh
 
 _SLOW_SHARE: Final = 1 / 4
 """A member counts as slow if its link was congested in more than this fraction of the recent samples."""

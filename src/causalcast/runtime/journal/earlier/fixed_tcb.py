@@ -5,33 +5,25 @@ The launch of a group replays the old journal without sockets, and passes the re
 a whole journal of one of the two stacks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from causalcast import protocols
-from causalcast.model import Roster, SnapshotError
+from causalcast.model import ProcessId, Roster, SnapshotError
 from causalcast.model.view import ViewState
 from causalcast.protocols.earlier.fixed_tcb import message_of, snapshot_of
-from causalcast.runtime.journal.database import JournalError, JournalFile, JournalHeader, explain
+from causalcast.runtime.journal.database import JournalError, JournalFile, JournalHeader, JournalOwner, explain
 from causalcast.runtime.journal.lifecycle import Lifecycle
 from causalcast.runtime.journal.snapshot import DynamicHostState, QueuedMessage, decode_state
 from causalcast.runtime.links.link import roster_digest
+from causalcast.runtime.transport.address import Address
 from causalcast.runtime.transport.address_book import BookEntry
 from causalcast.runtime.transport.frames import HEADER, data_frame
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.journal.database import JournalOwner
-    from causalcast.runtime.transport.address import Address
 
 
 def convert(

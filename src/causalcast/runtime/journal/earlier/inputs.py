@@ -1,15 +1,9 @@
 """Helpers that a journal's replay needs only for the records of earlier releases."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING
 
-from causalcast.model import StateTransferError
+from causalcast.model import ProcessId, StateTransferError
 from causalcast.protocols.locamu.shape import LABELLED
-
-if TYPE_CHECKING:
-    from causalcast.model import ProcessId
 
 
 class GivenStates:

@@ -3,8 +3,6 @@
 Its records have the current format. No checksum covers the last one-word records of consumed events (takes).
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -1,18 +1,13 @@
 """This module has the commands that make backups."""
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import choice
 from causalcast.store.engine.client import Client, Wait
 from causalcast.store.errors import ReplyError
-from causalcast.store.resp import Several
+from causalcast.store.resp import Arguments, Reply, Several
 from causalcast.store.table import NO_KEYS, command
-
-if TYPE_CHECKING:
-    from causalcast.store.resp import Arguments, Reply
 
 _ADMIN: Final = "admin noscript"
 _NO_REPLICAS: Final = "a site has no replicas: add a site with --join, or take a backup with `redis-cli --rdb`"

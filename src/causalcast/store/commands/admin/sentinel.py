@@ -5,15 +5,11 @@ replicas, so redis-py's `slave_for` reads at the master. A fit site publishes `+
 `+switch-master` when the site that it names changes. Both reach only its own subscribers.
 """
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from causalcast.store.engine.client import Client
+from causalcast.store.resp import Arguments, Reply
 from causalcast.store.table import NO_KEYS, command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _FLAGS: Final = "noscript no_multi @connection"
 

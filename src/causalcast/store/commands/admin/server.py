@@ -1,15 +1,13 @@
 """What clients and operators ask of a server, and the commands that the store refuses."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import choice, pairs
 from causalcast.store.engine.access.key_flags import flagged_keys
-from causalcast.store.engine.client import Wait
+from causalcast.store.engine.client import Client, Wait
 from causalcast.store.engine.command_docs import documented
 from causalcast.store.engine.info import REDIS_VERSION
 from causalcast.store.errors import ReplyError, shown, wrong_arity
@@ -17,9 +15,6 @@ from causalcast.store.numbers import integer
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Arguments, Members, Reply, Several, Verbatim
 from causalcast.store.table import COMMANDS, NO_KEYS, Command, command, every_command, find
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
 
 _ADMIN: Final = "admin noscript"
 _JOIN: Final = "every site takes writes: add one with `causalcast store NAME --join HOST:PORT`"

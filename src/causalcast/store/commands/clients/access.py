@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import re
 import secrets
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.engine.access.acl import CATEGORIES, DEFAULT, Users
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import ReplyError, StoreError, shown
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Members, Reply
 from causalcast.store.table import NO_KEYS, command, every_command, find
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
 
 _ADMIN: Final = "admin noscript"

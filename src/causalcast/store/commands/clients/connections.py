@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from causalcast.store.commands.common import Options, choice, timeout_milliseconds
 from causalcast.store.engine.access.acl import DEFAULT
+from causalcast.store.engine.client import Client
 from causalcast.store.engine.info import REDIS_VERSION
 from causalcast.store.engine.places.session import forget_writes
 from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
@@ -17,7 +18,6 @@ from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, Verbatim
 from causalcast.store.table import NO_KEYS, command
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
     from causalcast.store.engine.engine import Engine
 
 _OPEN: Final = "noscript fast no_auth @connection"

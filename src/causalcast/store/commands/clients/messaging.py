@@ -1,17 +1,13 @@
 """The commands to publish messages and to subscribe to channels."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.data.operations import Publish
+from causalcast.store.engine.client import Client
 from causalcast.store.engine.notifications.pubsub import CHANNEL, PATTERN, SHARD
 from causalcast.store.patterns import matcher
 from causalcast.store.resp import Arguments, Push, Reply, Several, flat
 from causalcast.store.table import NO_KEYS, command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
 
 _FLAGS: Final = "pubsub noscript"
 

@@ -1,17 +1,13 @@
 """The commands of client-side caching."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import Options, choice
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.numbers import integer
 from causalcast.store.resp import Arguments, Members, Reply
 from causalcast.store.table import NO_KEYS, command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
 
 MAX_PREFIXES: Final = 256
 """The most prefixes that one client may track. Each write is compared with all prefixes."""

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import ReplyError
+from causalcast.store.resp import Arguments, Reply
 from causalcast.store.table import ALL_KEYS, NO_KEYS, command, find
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _FLAGS: Final = "noscript fast @transaction"
 

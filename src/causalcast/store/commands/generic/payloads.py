@@ -1,7 +1,5 @@
 """This module reads the payloads of RESTORE: those of Redis, and those that sites gave out before they spoke RDB."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import zlib

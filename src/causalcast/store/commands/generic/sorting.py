@@ -1,24 +1,19 @@
 """The command SORT, which orders the elements of a list, set or sorted set."""
 
-from __future__ import annotations
-
 import contextlib
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.store.commands.common import Options, store
 from causalcast.store.data.types.field_deadlines import unexpired
 from causalcast.store.data.types.hash_values import Hash, Set
 from causalcast.store.data.types.list_values import List
 from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import double, integer
-from causalcast.store.resp import gathered
+from causalcast.store.resp import Arguments, Reply, gathered
 from causalcast.store.table import command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _CATEGORIES: Final = "@set @sortedset @list @dangerous"
 

@@ -22,13 +22,12 @@ from causalcast.store.engine.homes.directory import replaced
 from causalcast.store.engine.places.confirming import WaitGoal
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import integer
-from causalcast.store.resp import Encoded
+from causalcast.store.resp import Arguments, Encoded, Reply
 from causalcast.store.table import NO_KEYS, command
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.resp import Arguments, Reply
 
 DEFAULT_AFTER_S: Final = 5.0
 EVICTION_S: Final = 3.0

@@ -1,24 +1,19 @@
 """Bits of strings. Writes are patches, so that different bits set at different sites all stay."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from causalcast.store.commands.common import Options, choice, store
+from causalcast.store.data.database import Database
 from causalcast.store.data.types.cells import SET_BITS, read_bits
+from causalcast.store.data.types.pages import Text
 from causalcast.store.data.types.values import WHOLE, String
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import integer, span
 from causalcast.store.primitives import bitwise
+from causalcast.store.resp import Arguments, Reply
 from causalcast.store.table import command
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.types.pages import Text
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _BAD_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _MAX_OFFSET: Final = 2**32 - 1

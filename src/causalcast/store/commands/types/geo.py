@@ -1,23 +1,18 @@
 """These commands keep positions in sorted sets. A position is one score, so it is assigned and merged as a whole."""
 
-from __future__ import annotations
-
 from itertools import chain
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import Options, store
 from causalcast.store.commands.types.sorted_sets import add_scores
 from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import SYNTAX, ReplyError, shown
 from causalcast.store.geohash import MAX_LATITUDE, MAX_LONGITUDE, Area, distance, position_of, score_of, text_of
 from causalcast.store.numbers import double, integer
-from causalcast.store.resp import NULL_ARRAY, Encoded
+from causalcast.store.resp import NULL_ARRAY, Arguments, Encoded, Reply
 from causalcast.store.table import TWO_KEYS, Keys, command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _READ: Final = "readonly @geo"
 _WRITE: Final = "write denyoom @geo"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import (
     Options,
@@ -15,13 +15,11 @@ from causalcast.store.commands.common import (
 )
 from causalcast.store.data.types.cells import ADD_FLOAT
 from causalcast.store.data.types.hash_values import Hash
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import ReplyError, shown, wrong_arity
 from causalcast.store.numbers import difference, extended, float_sum, integer
 from causalcast.store.resp import Arguments, Reply, flat
 from causalcast.store.table import command
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
 
 _READ: Final = "readonly fast @hash"
 _SLOW_READ: Final = "readonly @hash"

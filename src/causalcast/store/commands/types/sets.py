@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from causalcast.store.commands.common import (
     Options,
@@ -21,15 +22,11 @@ from causalcast.store.commands.common import (
     store,
 )
 from causalcast.store.data.types.hash_values import Set
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import SYNTAX, ReplyError
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Members, Reply, require_sendable
 from causalcast.store.table import ALL_KEYS, TWO_KEYS, command, counted
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.store.engine.client import Client
 
 _READ: Final = "readonly fast @set"
 _SLOW_READ: Final = "readonly @set"

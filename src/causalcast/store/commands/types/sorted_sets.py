@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import operator
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import Any, Final
 
 from causalcast.store.commands.common import (
     Options,
@@ -21,19 +22,15 @@ from causalcast.store.commands.common import (
     timeout_seconds,
 )
 from causalcast.store.commands.ranges import remove_ranks
+from causalcast.store.data.database import Database
 from causalcast.store.data.types.hash_values import Set
 from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.values import Value
 from causalcast.store.engine.client import Block, Client
 from causalcast.store.errors import SYNTAX, ReplyError, wrong_arity
 from causalcast.store.numbers import Integer, double, double_text, integer, natural, span
 from causalcast.store.resp import NULL_ARRAY, Arguments, Pairs, Reply, flat, require_sendable
 from causalcast.store.table import TWO_KEYS, command, counted
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.types.values import Value
 
 _READ: Final = "readonly fast @sortedset"
 _SLOW_READ: Final = "readonly @sortedset"

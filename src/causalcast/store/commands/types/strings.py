@@ -7,22 +7,19 @@ from __future__ import annotations
 
 import contextlib
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.commands.common import Options, checked_sum, choice, pairs
+from causalcast.store.data.database import Database
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.types.cells import ADD_FLOAT, APPEND, SET_RANGE
 from causalcast.store.data.types.values import WHOLE, String
+from causalcast.store.engine.client import Client
 from causalcast.store.errors import SYNTAX, ReplyError, shown, wrong_arity
 from causalcast.store.numbers import INT_MAX, Integer, difference, float_sum, integer, span
-from causalcast.store.resp import gathered
+from causalcast.store.resp import Arguments, Reply, gathered
 from causalcast.store.table import ALL_KEYS, TWO_KEYS, command
-
-if TYPE_CHECKING:
-    from causalcast.store.data.database import Database
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments, Reply
 
 _READ: Final = "readonly fast @string"
 _WRITE: Final = "write denyoom fast @string"

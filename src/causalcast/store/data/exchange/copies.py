@@ -3,24 +3,19 @@
 None of it is an operation. A copy is exact: the writes that follow have the same effect on it as on its original.
 """
 
-from __future__ import annotations
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
+from causalcast.store.data.database import Database
 from causalcast.store.data.exchange.portable import plain_of
 from causalcast.store.data.forms.key import Key
+from causalcast.store.data.keys.keyspace import Keyspace
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE
 from causalcast.store.data.keys.storage import field_rows
 from causalcast.store.data.memory.disposal import cells_of
 from causalcast.store.data.operations import NEVER, Name, Write
 from causalcast.store.data.types.values import String
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.keys.keyspace import Keyspace
-    from causalcast.store.rdb.model import RdbKey
+from causalcast.store.rdb.model import RdbKey
 
 _END: Final = ""
 _SHORT: Final = "="

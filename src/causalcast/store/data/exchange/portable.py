@@ -1,23 +1,19 @@
 """This module converts between the keys of a site and the values of RDB, and says what a site cannot keep."""
 
-from __future__ import annotations
-
 import hashlib
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
+from causalcast.store.data.database import Database
 from causalcast.store.data.exchange.portable_groups import exported_groups, imported_stream
+from causalcast.store.data.types import values
 from causalcast.store.data.types.field_deadlines import parts_of
 from causalcast.store.data.types.groups import BEFORE_ENTRIES, GROUPS
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.rdb.model import HASH, SET, STREAM, STRING, ZSET, RdbValue
-
-if TYPE_CHECKING:
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.types import values
 
 UNKEPT: Final = {
     "producers": "record of idempotent producers",

@@ -4,8 +4,6 @@
 copy. RDB cannot express a late entry that is not delivered yet, so the copy's group is rewound to that entry.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from causalcast.store.data.types import group_positions

@@ -9,27 +9,22 @@ earlier segments. So `Merge` needs memory for one bucket only, and the `BackupSn
 encoded.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
 
 import msgspec
 
+from causalcast.datatypes.comparing.comparison import Written
+from causalcast.store.data.database import Database
 from causalcast.store.data.exchange.portable import as_value, value_of
 from causalcast.store.data.keys.keyspace import LIBRARIES, MOVING_VALUES
 from causalcast.store.data.keys.shards import SHARDS
 from causalcast.store.data.operations import NEVER, Name, database_of, key_of
+from causalcast.store.data.types import values
 from causalcast.store.rdb import writing
 from causalcast.store.rdb.model import STREAM, RdbValue, crc64
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from causalcast.datatypes.comparing.comparison import Written
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.types import values
 
 LARGE_ELEMENTS: Final = 4000
 LARGE_BYTES: Final = 2**20

@@ -11,22 +11,26 @@ collection it takes concurrent writes, and settling makes it a compact row. Ever
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections import Counter
+from typing import Final
 
-from causalcast.datatypes.core.timeline import EPOCH_AT, HORIZON_LAG, LABEL_MARK, ORIGIN_AT, series_of
+from causalcast.datatypes.core.timeline import (
+    EPOCH_AT,
+    HORIZON_LAG,
+    LABEL_MARK,
+    ORIGIN_AT,
+    Context,
+    Timestamp,
+    series_of,
+)
 from causalcast.datatypes.crdts.cell import RunningSum
 from causalcast.store.data import rows
 from causalcast.store.data.forms import packed
+from causalcast.store.data.forms.key import Key
 from causalcast.store.data.operations import NEVER
 from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT, PACKED_KIND, VALUE_AT
 from causalcast.store.data.types.values import WHOLE, String
 from causalcast.store.primitives import NO_INTEGER, big_endian, increased, joined, number, short_integer, with_digits
-
-if TYPE_CHECKING:
-    from collections import Counter
-
-    from causalcast.datatypes.core.timeline import Context, Timestamp
-    from causalcast.store.data.forms.key import Key
 
 _KIND: Final = String.kind
 _LETTER: Final = ord(_KIND)

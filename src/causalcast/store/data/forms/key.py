@@ -12,6 +12,7 @@ The state is a function of the writes and of happens-before:
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from functools import partial
 from gc import is_tracked
 from itertools import chain
@@ -22,7 +23,7 @@ import msgspec
 from causalcast.datatypes.core.timeline import Context, context_of, epoch_of, label_of
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS, cells_of
-from causalcast.store.data.operations import NEVER, Name
+from causalcast.store.data.operations import NEVER, Name, Observed, Write
 from causalcast.store.data.types.field_deadlines import value_of
 from causalcast.store.data.types.groups import GROUPS
 from causalcast.store.data.types.kinds import KINDS
@@ -31,10 +32,6 @@ from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.data.types.values import String, Value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.store.data.operations import Observed, Write
-
     Changing = Callable[..., None]  # `Keyspace.changing`
     AddAll = Callable[..., bool]  # `Keyspace.add_all`
 

@@ -17,7 +17,7 @@ those of a list or stream, which are sorted. Every operation costs O(elements). 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from causalcast.datatypes.core.timeline import EPOCH_AT, ORIGIN_AT
 from causalcast.store.data.forms.key import Deadline, Key
@@ -25,10 +25,8 @@ from causalcast.store.data.operations import NEVER
 from causalcast.store.data.row_header import ELEMENT_COUNT, HAS_DEADLINE, PACKED_KIND
 from causalcast.store.data.types.groups import is_of_group
 from causalcast.store.data.types.kinds import KINDS
+from causalcast.store.data.types.values import Value
 from causalcast.store.primitives import COMPILED, Buffer, compare, number, pack_score, score
-
-if TYPE_CHECKING:
-    from causalcast.store.data.types.values import Value
 
 MAX_PACKED_ELEMENTS: Final = 64 if COMPILED else 16
 """The most elements of a packed row. The interpreter walks over elements too slowly for more."""

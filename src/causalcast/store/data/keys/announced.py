@@ -1,12 +1,9 @@
 """The expired keys whose `expired` notification has gone out before their removal, which must not repeat it."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from causalcast.store.data.operations import Name
+from causalcast.store.data.operations import Name
 
 MAX_ANNOUNCED: Final = 200_000
 """Beyond so many keys the oldest is forgotten, and its removal may repeat the notification."""

@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import collections
 import heapq
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from gc import is_tracked
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from causalcast.datatypes.core.timeline import HORIZON_LAG, LABEL_MARK, epoch_of
+from causalcast import State
+from causalcast.datatypes.core.timeline import HORIZON_LAG, LABEL_MARK, Context, epoch_of
 from causalcast.store.data import rows
 from causalcast.store.data.forms import counters, packed
 from causalcast.store.data.forms.counters import Adder
@@ -37,12 +39,6 @@ from causalcast.store.data.row_header import ELEMENT_COUNT, HAS_DEADLINE, IS_COM
 from causalcast.store.data.types.field_deadlines import Timers, value_of
 from causalcast.store.data.types.values import WHOLE, String, Value
 from causalcast.store.primitives import joined
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from causalcast import State
-    from causalcast.datatypes.core.timeline import Context
 
 DATABASES: Final = 16
 LIBRARIES: Final = DATABASES

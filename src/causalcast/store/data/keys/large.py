@@ -10,25 +10,22 @@ value without giving each field that write's timestamp. A field gets it when a w
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from causalcast.datatypes.core.timeline import dot_of
+from causalcast.datatypes.core.timeline import Context, dot_of
 from causalcast.store.data import rows
+from causalcast.store.data.forms.key import Key
 from causalcast.store.data.memory.disposal import cells_of, drained
-from causalcast.store.data.operations import NEVER
+from causalcast.store.data.operations import NEVER, Move, Name, Write
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.data.types.list_values import List
 from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.values import Value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
-    from causalcast.store.data.operations import Move, Name, Write
-    from causalcast.store.data.types.values import Value
 
 MAX_REMOVED_AT_ONCE: Final = 64
 """Fields of a value, or keys of a database. More are removed in steps."""

@@ -7,16 +7,14 @@ It is quickest if the elements of a list or a stream come in runs, as they do in
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Callable
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.data import rows
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.data.types.values import Ordered, Value
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 LOADED_AT_ONCE: Final = 2048
 LOADED_BYTES_AT_ONCE: Final = 2**20

@@ -7,26 +7,19 @@ Invariant: the row of a piece equals what the list has at the piece's positions.
 record that changes one of its elements, and no tombstone or flush needs to cover it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
+from collections.abc import Iterator
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from causalcast.store.data import rows
-from causalcast.store.data.memory.disposal import STEP_ELEMENTS
+from causalcast.store.data.memory.disposal import STEP_ELEMENTS, Disposal
 from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.list_values import List
-from causalcast.store.data.types.values import plain_rows
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.data.memory.disposal import Disposal
-    from causalcast.store.data.types.values import Value
+from causalcast.store.data.types.values import Value, plain_rows
 
 _decode: Final = msgspec.msgpack.Decoder(tuple[bytes, list[bytes]]).decode
 _FIRST: Final = attrgetter("first")

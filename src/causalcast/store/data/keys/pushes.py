@@ -6,20 +6,18 @@ concurrent write needs the timestamp of each.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from causalcast.datatypes.core.timeline import Context
+from causalcast.store.data.forms.key import Key
 from causalcast.store.data.keys.storage import AddedFields
-from causalcast.store.data.operations import PushedPositions, Write
+from causalcast.store.data.operations import ListPush, PushedPositions, Write
 from causalcast.store.data.types.list_positions import clock_of
 from causalcast.store.data.types.list_values import List
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
-    from causalcast.store.data.operations import ListPush
 
 
 class LongPushes:

@@ -4,16 +4,12 @@ A dict cannot be iterated while it changes, so joins, SCAN and key eviction must
 256 dicts at a time.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.data.operations import Name
-    from causalcast.store.data.types.values import Value
+from causalcast.store.data.operations import Name
+from causalcast.store.data.types.values import Value
 
 SHARDS: Final = 256
 """A power of two, so that a mask can stand for `% SHARDS`."""

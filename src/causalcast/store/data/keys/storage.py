@@ -2,19 +2,20 @@
 them.
 """
 
-from __future__ import annotations
-
 import collections
 from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain, compress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
+from causalcast import State
 from causalcast.datatypes.core.timeline import Context, context_of, label_of
 from causalcast.store.data import rows
+from causalcast.store.data.forms.key import Key
 from causalcast.store.data.keys.loading import RowLoader, ValueLoader
 from causalcast.store.data.keys.pushed_rows import PushedRows
 from causalcast.store.data.memory.disposal import Disposal, StoredGarbage, cells_of, groups_of
@@ -23,15 +24,8 @@ from causalcast.store.data.operations import Name, PushedPositions
 from causalcast.store.data.types.field_deadlines import value_of
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.data.types.list_values import List
-from causalcast.store.data.types.values import WHOLE, String, Value, plain_rows
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from causalcast import State
-    from causalcast.store.data.forms.key import Key
-    from causalcast.store.data.types.sorted_set_values import SortedSet
-    from causalcast.store.data.types.values import Ordered
+from causalcast.store.data.types.sorted_set_values import SortedSet
+from causalcast.store.data.types.values import WHOLE, Ordered, String, Value, plain_rows
 
 SPARE_PATCH_ROWS: Final = 1000
 """A field is written whole once so many of its patch rows have been folded into its value.

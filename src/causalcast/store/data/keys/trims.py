@@ -36,15 +36,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from causalcast.datatypes.core.timeline import Context
+from causalcast.store.data.forms.key import Key
 from causalcast.store.data.keys.large import MAX_REMOVED_AT_ONCE, contested_fields
+from causalcast.store.data.operations import Bound, Name, Trim
 from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.data.types.values import Ordered
 
 if TYPE_CHECKING:
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.store.data.forms.key import Key
     from causalcast.store.data.keys.keyspace import Keyspace
-    from causalcast.store.data.operations import Bound, Name, Trim
 
 
 class Trims:

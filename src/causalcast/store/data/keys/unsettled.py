@@ -5,21 +5,15 @@ up: emptied rows, keys that show nothing, values of a type that has lost, timest
 acknowledgements. They are counted by a walk over the unsettled keys, so a write pays nothing for it.
 """
 
-from __future__ import annotations
+from collections.abc import Iterator
+from typing import Any, Final
 
-from typing import TYPE_CHECKING, Any, Final
-
-from causalcast.store.data.keys.keyspace import KEY_OVERHEAD
+from causalcast.store.data.forms.key import Key
+from causalcast.store.data.keys.keyspace import KEY_OVERHEAD, Keyspace
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from causalcast.store.data.types.groups import Acknowledgement
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.data.forms.key import Key
-    from causalcast.store.data.keys.keyspace import Keyspace
-    from causalcast.store.data.types.values import Value
+from causalcast.store.data.types.values import Value
 
 EMPTIED_OVERHEAD: Final = 250
 TIMESTAMP_OVERHEAD: Final = 60

@@ -4,8 +4,6 @@ The data is in no cycle, so its reference counts free it. `gc.freeze` would also
 in cycles and would then never be freed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 from collections import deque

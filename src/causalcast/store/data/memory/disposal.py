@@ -6,22 +6,17 @@ database it is the number of the flush. New keys have the same row names as the 
 each row that is written gets a *mark* with that number.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
+from causalcast import State
 from causalcast.store.data import rows
 from causalcast.store.data.memory.collector import hide
 from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.data.types.kinds import KINDS
 from causalcast.store.data.types.sorted_set_values import SortedSet
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast import State
-    from causalcast.store.data.types.values import Value
+from causalcast.store.data.types.values import Value
 
 STEP_ELEMENTS: Final = 500
 """Fields, keys or rows that are handled in one step of any work on much data."""

@@ -8,25 +8,19 @@ Invariant: a tombstone covers no field that has state. So a piece is deleted bef
 restart or a joiner can drop every row that a tombstone covers.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_right
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
+from causalcast import State
 from causalcast.store.data import rows
 from causalcast.store.data.memory.collector import hide
-from causalcast.store.data.memory.disposal import STEP_ELEMENTS, drained
+from causalcast.store.data.memory.disposal import STEP_ELEMENTS, Disposal, drained
 from causalcast.store.data.types.sorted_set_values import SortedSet
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast import State
-    from causalcast.store.data.memory.disposal import Disposal
-    from causalcast.store.data.types.values import Ordered
+from causalcast.store.data.types.values import Ordered
 
 MAX_PENDING_TRIMS: Final = 8
 """The most trims of one value whose rows wait, since each write looks at them all. Then the smallest goes at once."""

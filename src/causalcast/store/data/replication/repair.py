@@ -6,21 +6,19 @@ Repairs are ordinary writes, so the sites converge.
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
-from causalcast.datatypes.core.timeline import dot_of, label_of
+from causalcast.datatypes.core.timeline import Context, dot_of, label_of
 from causalcast.store.data.operations import NEVER, Write
 from causalcast.store.data.types.field_deadlines import bytes_in, parts_of, timed
 from causalcast.store.data.types.pages import unpaged
+from causalcast.store.data.types.values import Value
 from causalcast.store.errors import ReplyError
 from causalcast.store.numbers import integer, integer_sum
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.datatypes.core.timeline import Context
     from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.data.types.values import Value
 
 
 class ExpiryRepair:

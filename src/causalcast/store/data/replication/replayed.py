@@ -1,14 +1,10 @@
 """This module records which lost batches have been replayed. All sites keep that record, apart from the keys."""
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
+from causalcast import State
 from causalcast.store.data import rows
-
-if TYPE_CHECKING:
-    from causalcast import State
-    from causalcast.store.data.operations import LostId
+from causalcast.store.data.operations import LostId
 
 _BLOCK: Final = 64
 _RECORD_BYTES: Final = 5

@@ -3,17 +3,12 @@
 A home with one site also looks here for the writes that a forwarded WATCH has not seen.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
 
+from causalcast.datatypes.core.timeline import Context
 from causalcast.store.data.operations import HomeEntry, ListPush, Move, Name, Put, Write, unpack
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.datatypes.core.timeline import Context
 
 TRAIL_BYTES: Final = 2 * 1024 * 1024
 _MESSAGE_OVERHEAD: Final = 150

@@ -6,22 +6,18 @@ A patch of bytes is a tuple that begins with one of the five codes below. A patc
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
+from causalcast.datatypes.core.timeline import Context
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.data.types.hyperloglog import all_raised, raised
-from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, PagedString, unpaged, written
+from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, PagedString, Text, unpaged, written
 from causalcast.store.numbers import decimal_sum, integer_sum
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.store.data.types.pages import Text
 
 APPEND, SET_RANGE, SET_BITS, ADD_FLOAT, RAISE_REGISTERS = range(5)
 MAX_RUNNING_SUMS: Final = 3

@@ -5,16 +5,14 @@ from __future__ import annotations
 import functools
 import zlib
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from causalcast.store.data.operations import SERIAL_BYTES, PushedPositions
 from causalcast.store.primitives import compare, number, table_rows, total_length, varying_columns
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 CHUNK_ELEMENTS: Final = 128
 MAX_OPEN_CHUNKS: Final = 8

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from causalcast.store.data.types.groups import BEFORE_ENTRIES, LAST_ID, NO_ID, NO_LANE, UNKNOWN, GroupPosition
-from causalcast.store.data.types.stream_values import LANE_MARK
-
-if TYPE_CHECKING:
-    from causalcast.store.data.types.stream_values import StreamValue
+from causalcast.store.data.types.stream_values import LANE_MARK, StreamValue
 
 
 def position_at(stream: StreamValue, last: bytes, read: int = UNKNOWN, generation: int = 0) -> GroupPosition:

@@ -21,17 +21,14 @@ from __future__ import annotations
 
 from functools import lru_cache
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from causalcast.datatypes.core.timeline import EPOCH_AT, ORIGIN_AT, dot_of
+from causalcast.datatypes.core.timeline import EPOCH_AT, ORIGIN_AT, Timestamp, dot_of
 from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.primitives import big_endian, joined, number
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.timeline import Timestamp
 
 ID_BYTES: Final = 16
 NO_ID: Final = bytes(ID_BYTES)

@@ -1,7 +1,5 @@
 """The types of values, by the letter under which they are stored."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from causalcast.store.data.types.hash_values import Hash, Set

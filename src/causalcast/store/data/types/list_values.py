@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
-from causalcast.datatypes.core.timeline import Timestamp, epoch_of
+from causalcast.datatypes.core.timeline import Context, Timestamp, epoch_of
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.data.operations import SERIAL_BYTES, PushedPositions
 from causalcast.store.data.types.values import Ordered, Value
 from causalcast.store.primitives import total_length
-
-if TYPE_CHECKING:
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.crdts.cell import Cell
 
 
 class List(Ordered):

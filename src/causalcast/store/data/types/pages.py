@@ -4,13 +4,9 @@ A cell and the undo log keep earlier values, and these share all unchanged pages
 journal has the whole string and a row for each edit, until these rows outweigh the string.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from typing import Any, Final, TypeAlias
 
 PAGE_BYTES: Final = 8 * 1024
 """An edit copies a page, the section of that page, and the table of sections."""
@@ -19,7 +15,7 @@ SECTION_PAGES: Final = 32
 MAX_UNPAGED_BYTES: Final = 64 * 1024
 """An edit that leaves a string longer than this gives a `PagedString`."""
 
-Text: TypeAlias = "bytes | memoryview | PagedString"
+type Text = bytes | memoryview | PagedString
 """The content of a string, of which the length and any slice can be had without a copy of the whole."""
 _Section: TypeAlias = tuple[bytes, ...]
 

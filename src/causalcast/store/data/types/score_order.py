@@ -1,16 +1,12 @@
 """The order of a sorted set: a `SortedList` from which a whole range can be taken at once."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
 from itertools import chain
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from sortedcontainers import SortedList
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _MEMBER: Final = itemgetter(1)
 

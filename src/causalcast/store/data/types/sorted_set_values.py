@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from causalcast.store.data.types.cells import ScoreCell
 from causalcast.store.data.types.score_order import ScoreOrder
 from causalcast.store.data.types.values import Value
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class SortedSet(Value):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from collections.abc import Callable
+from typing import Any, ClassVar, Final
 
 import msgspec
 
-from causalcast.datatypes.core.timeline import Timestamp, dot_of
+from causalcast.datatypes.core.timeline import Context, Timestamp, dot_of
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.data.types import groups
 from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.data.types.groups import (
@@ -21,13 +23,6 @@ from causalcast.store.data.types.groups import (
 )
 from causalcast.store.data.types.values import Ordered, Value
 from causalcast.store.primitives import number
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.crdts.cell import Cell
-
 
 LANE_MARK: Final = b"\xc1"
 """MessagePack never uses this byte."""

@@ -5,25 +5,21 @@ A new type is a subclass of `Value` with a letter of its own in `kinds.KINDS`; r
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from itertools import filterfalse, repeat
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from sortedcontainers import SortedList
 
-from causalcast.datatypes.core.timeline import Timestamp, epoch_of
+from causalcast.datatypes.core.timeline import Context, Timestamp, epoch_of
+from causalcast.datatypes.crdts.cell import Cell
 from causalcast.store.data.operations import NEVER, PushedPositions
 from causalcast.store.data.types.cells import BytesCell
 from causalcast.store.data.types.chunks import ChunkedMap
 from causalcast.store.data.types.field_deadlines import TimedCell, value_of
 from causalcast.store.data.types.pages import MAX_UNPAGED_BYTES, paged_size, unpaged
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast.datatypes.core.timeline import Context
-    from causalcast.datatypes.crdts.cell import Cell
 
 FIELD_OVERHEAD: Final = 150
 """Estimated bytes of memory for a field beside its data."""

@@ -3,8 +3,6 @@
 Any other unknown name is refused, since a mistyped `-flushall` would otherwise leave FLUSHALL allowed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _NAMES: Final = """

@@ -1,12 +1,9 @@
 """What each command does to each of its keys, in Redis's terms, for ACLs and COMMAND GETKEYSANDFLAGS."""
 
-from __future__ import annotations
+from typing import Final
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from causalcast.store.resp import Arguments
-    from causalcast.store.table import Command
+from causalcast.store.resp import Arguments
+from causalcast.store.table import Command
 
 _READS: Final = "RO access"
 _READS_AND_WRITES: Final = "RW access update"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from causalcast import CausalcastError
+from causalcast.store.engine.coordination.departure import Departure
 from causalcast.store.engine.remote import calls
 from causalcast.store.engine.remote.calls import (
     AskHighest,
@@ -22,9 +24,6 @@ from causalcast.store.errors import ReplyError
 from causalcast.store.resp import encode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.engine.coordination.departure import Departure
     from causalcast.store.engine.homes.parts import Homes
     from causalcast.store.engine.places.parts import Places
 

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from causalcast import member_name
 from causalcast.datatypes.core.timeline import clock_of
 from causalcast.store.data import rows
+from causalcast.store.data.database import Database
 from causalcast.store.data.forms import packed
 from causalcast.store.data.keys.keyspace import LIBRARIES
 from causalcast.store.data.operations import NEVER, LostId, Name, Place, key_of
@@ -26,22 +27,21 @@ from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT
 from causalcast.store.data.types.hash_values import Hash
 from causalcast.store.data.types.values import Value
 from causalcast.store.engine.client import Client, Wait
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.remote.requests import Requests
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import AbortError, ReplyError, shown
 from causalcast.store.numbers import integer, natural
 from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quoted
+from causalcast.store.table import Command
 
 if TYPE_CHECKING:
-    from causalcast.store.data.database import Database
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.forwarding import HomeForwarding
     from causalcast.store.engine.places.directory import PlaceDirectory
     from causalcast.store.engine.places.forwarding import PlaceForwarding
-    from causalcast.store.engine.remote.requests import Requests
-    from causalcast.store.engine.runner import CommandRunner
-    from causalcast.store.table import Command
 
-    _Steps = list[tuple[Command, Arguments]]
+type _Steps = list[tuple[Command, Arguments]]
 
 logger = logging.getLogger("causalcast")
 

@@ -11,8 +11,6 @@ For example, paris, london and tokyo have the ranks 1, 2 and 3. While paris is p
 return paris takes 4.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

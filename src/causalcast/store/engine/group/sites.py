@@ -1,15 +1,12 @@
 """What the engine needs of the world around it: the group of sites, the journal and the files."""
 
-from __future__ import annotations
+from typing import Any, Protocol
 
-from typing import TYPE_CHECKING, Any, Protocol
-
-if TYPE_CHECKING:
-    from causalcast import LinkHealth
-    from causalcast.store.data.operations import Name
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.places.claims import KeptCopyFiles
-    from causalcast.store.resp import Reply
+from causalcast import LinkHealth
+from causalcast.store.data.operations import Name
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.places.claims import KeptCopyFiles
+from causalcast.store.resp import Reply
 
 
 class BackupService(Protocol):

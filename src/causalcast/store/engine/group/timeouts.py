@@ -4,18 +4,14 @@ The group measures each link (`LinkHealth`). A link is *congested* if it is not 
 direction. A time-out counts only while no link is congested, since an answer may depend on the messages of any site.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Callable
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
-
-    from causalcast import LinkHealth
-    from causalcast.store.config import Config
-    from causalcast.store.engine.group.sites import SiteGroup
+from causalcast import LinkHealth
+from causalcast.store.config import Config
+from causalcast.store.engine.group.sites import SiteGroup
 
 ANSWERED_SHARE: Final = 0.8
 """The share of `home-timeout` after which a client gets an error.

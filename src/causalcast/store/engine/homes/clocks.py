@@ -11,18 +11,14 @@ follows the leader's entry, and the successor's receipt follows that voter's fen
 the time of a commit and of an election, however long an entry has waited for the successor, and never shortens a TTL.
 """
 
-from __future__ import annotations
-
+from collections.abc import Collection
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from causalcast import Tag
-    from causalcast.store.data.replication.replica import SiteReplica
+from causalcast import Tag
+from causalcast.store.data.replication.replica import SiteReplica
 
 AGREEMENT_MS: Final = 20
 """Two clocks agree unless the round trips prove that they differ by more. A batch's time is that of its first write, so

@@ -12,17 +12,16 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
+from causalcast.store.data.database import Database
 from causalcast.store.data.operations import Name, key_of
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.homes.library_homes import SCRIPTED, advice
-from causalcast.store.resp import quoted
+from causalcast.store.resp import Arguments, quoted
+from causalcast.store.table import Command
 
 if TYPE_CHECKING:
-    from causalcast.store.data.database import Database
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.resp import Arguments
-    from causalcast.store.table import Command
 
 logger = logging.getLogger("causalcast")
 

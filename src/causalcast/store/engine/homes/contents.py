@@ -1,7 +1,5 @@
 """What an entry of a home's log carries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -7,16 +7,13 @@ the two sides report a conflict instead, and an operator chooses.
 By causal order, the last decided message of each author stands for all earlier ones.
 """
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-if TYPE_CHECKING:
-    from causalcast.store.data.operations import HomeEntry, Position
-    from causalcast.store.engine.core import SiteCore
+from causalcast.store.data.operations import HomeEntry, Position
+from causalcast.store.engine.core import SiteCore
 
 DECIDED_ROW: Final = "!decided"
 """See `StoreOptions.decided_row`."""

@@ -14,13 +14,13 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from causalcast import CallError
+from causalcast.store.data.operations import Forward
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.remote.requests import size_of
 from causalcast.support.waiting import poll_until
 
 if TYPE_CHECKING:
-    from causalcast.store.data.operations import Forward
-    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.remote.calls import SiteCalls
 
 REMEMBERED_MS: Final = 10_000

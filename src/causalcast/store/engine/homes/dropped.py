@@ -5,23 +5,17 @@ acknowledged this entry then resynchronize. They lose only the batch of the vote
 So they look the vote up in the row of this module, which they have copied from another site.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from causalcast.store.data.operations import Flush, HomeEntry, Move, Put, Write
+from causalcast.store.data.operations import EntryVote, Flush, HomeEntry, Move, Put, Write
+from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.engine.homes.contents import decode_content
+from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.homes.staging import requested_operations
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from causalcast.store.data.operations import EntryVote
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.homes.directory import HomeDirectory
 
 MAX_DROPPED_ENTRIES: Final = 64
 """A failover drops at most one entry with writes in each home."""

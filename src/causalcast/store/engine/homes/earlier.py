@@ -1,7 +1,5 @@
 """This module reads the row of home tables that releases up to 0.2.0 stored. `directory` calls it when a site loads."""
 
-from __future__ import annotations
-
 from causalcast.store.data.operations import Table
 from causalcast.store.engine.homes.changes import CHANGING, PendingTable, StoredTables, TableHistory
 from causalcast.store.engine.homes.patterns import FREE

@@ -4,24 +4,19 @@ After a handover, a home with several sites stays with its new leader. A single-
 returns to its own site when that site next starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from causalcast import CausalcastError
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.homes.terms import HomeTerms
+from causalcast.store.engine.homes.witnesses import Witnesses
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.homes.witnesses import Witnesses
 
 logger = logging.getLogger("causalcast")
 

@@ -11,17 +11,17 @@ from __future__ import annotations
 import re
 import time
 from collections import Counter, defaultdict
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from causalcast.store.data.database import Database
+from causalcast.store.resp import Arguments
+from causalcast.store.table import Command
 
-    from causalcast.store.data.database import Database
+if TYPE_CHECKING:
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.resp import Arguments
-    from causalcast.store.table import Command
 
 MAX_PREFIXES: Final = 1024
 _FOLDED_SHARE: Final = 16

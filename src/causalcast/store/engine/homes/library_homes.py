@@ -3,15 +3,11 @@
 A library's patterns cover all keys that it writes in one transaction or script, since those must share a home.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from causalcast.store.patterns import matcher
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 PATTERNS: Final = {
     "arq": ("arq:*",),

@@ -12,24 +12,16 @@ and both travel in one batch. Nobody sees them out of order:
 If the request has to be sent again, because of a failover or a script that the leader lacks, the free writes stand.
 """
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from causalcast.store.engine.client import Block, Wait
+from causalcast.store.data.operations import Forward, ForwardAnswer
+from causalcast.store.engine.client import Block, Client, Wait
+from causalcast.store.engine.notifications.tracking import Tracking
 from causalcast.store.engine.remote.requests import Gathered, keep_replies, steps_of
-from causalcast.store.resp import encode
+from causalcast.store.engine.runner import CommandRunner
+from causalcast.store.resp import Arguments, encode
 from causalcast.store.table import find
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.data.operations import Forward, ForwardAnswer
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.notifications.tracking import Tracking
-    from causalcast.store.engine.runner import CommandRunner
-    from causalcast.store.resp import Arguments
 
 
 def run_ahead(runner: CommandRunner, tracking: Tracking, client: Client, request: Forward, gathered: Gathered) -> None:

@@ -8,20 +8,16 @@ The price is that a client which writes much is slowed to the rate of such a lin
 request count, and a client that writes less than `PACED_BYTES` a second loses no throughput.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.remote.requests import size_of
+from causalcast.store.resp import Arguments
+from causalcast.store.table import Command
 from causalcast.support.waiting import poll_until
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.resp import Arguments
-    from causalcast.store.table import Command
 
 QUEUE_S: Final = 1.0
 """The time that a protected link's queue may take to drain. It is also the longest pause of a client."""

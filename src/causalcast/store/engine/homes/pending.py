@@ -1,16 +1,11 @@
 """The requests of this site that wait for a home's answer."""
 
-from __future__ import annotations
+import asyncio
+from typing import NamedTuple
 
-from typing import TYPE_CHECKING, NamedTuple
-
+from causalcast import Tag
+from causalcast.store.data.operations import Forward, ForwardAnswer
 from causalcast.store.engine.homes.mixed_pipelines import HoldingRequests
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from causalcast import Tag
-    from causalcast.store.data.operations import Forward, ForwardAnswer
 
 
 class PendingRequest(NamedTuple):

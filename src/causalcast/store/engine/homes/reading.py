@@ -26,6 +26,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -34,27 +35,22 @@ import msgspec
 from causalcast import CallError, member_name
 from causalcast.store.data.operations import LogId, Position, key_of
 from causalcast.store.data.types.kinds import KINDS
-from causalcast.store.engine.client import Wait
+from causalcast.store.engine.client import Block, Client, Wait
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.homes.changes import CHANGING
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.homes.mixed_pipelines import HoldingRequests
+from causalcast.store.engine.homes.terms import HomeTerms
 from causalcast.store.engine.remote import calls
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import ReplyError, StaleReadError
-from causalcast.store.resp import NULL_ARRAY
-from causalcast.store.table import find
+from causalcast.store.resp import NULL_ARRAY, Arguments, Reply
+from causalcast.store.table import Command, find
 from causalcast.support.waiting import POLL_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.engine.client import Block, Client
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.homes.mixed_pipelines import HoldingRequests
-    from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
-    from causalcast.store.resp import Arguments, Reply
-    from causalcast.store.table import Command
 
 MAX_BARRIERS: Final = 4
 """So many barriers may be under way at once. Further reads share the next one."""

@@ -13,17 +13,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.store.engine.client import Client
 from causalcast.store.engine.homes.changes import CHANGING
+from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.homes.patterns import EVERY_KEY
+from causalcast.store.engine.homes.serving import HomeServing
 from causalcast.store.errors import ElsewhereError, ReplyError
+from causalcast.store.resp import Arguments, Reply
+from causalcast.store.table import Command
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.homes.forwarding import HomeForwarding
-    from causalcast.store.engine.homes.serving import HomeServing
-    from causalcast.store.resp import Arguments, Reply
-    from causalcast.store.table import Command
 
 
 class HomeRouter:

@@ -7,6 +7,7 @@ import contextlib
 import logging
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -14,28 +15,26 @@ import msgspec
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward, ForwardAnswer, LogId, Name, ScriptChange, Term
 from causalcast.store.engine.client import Block
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.homes.pending import PendingRequests
 from causalcast.store.engine.homes.staging import Inbox, Staging, WaitingRequest
+from causalcast.store.engine.homes.terms import HomeTerms
 from causalcast.store.engine.remote.execution import RemoteClient, load_scripts
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import (
     AbortError,
     OverrunError,
     ReplyError,
     TooLargeError,
 )
+from causalcast.store.lua.trial import Trials
 from causalcast.store.resp import Arguments, Reply, encode
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.homes.pending import PendingRequests
-    from causalcast.store.engine.homes.terms import HomeTerms
-    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
-    from causalcast.store.lua.trial import Trials
 
 logger = logging.getLogger("causalcast")
 

@@ -8,18 +8,19 @@ A successor's first entry moves the deadlines from its predecessor's clock to it
 So does the leader of a log that goes on, once a change of the table has given it patterns.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import logging
 from collections import deque
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
+from causalcast import Tag
 from causalcast.datatypes.core.timeline import context_of
+from causalcast.store.data.database import Database
 from causalcast.store.data.keys.keyspace import DATABASES, LIBRARIES
 from causalcast.store.data.memory.disposal import STEP_ELEMENTS
 from causalcast.store.data.operations import (
@@ -34,6 +35,7 @@ from causalcast.store.data.operations import (
     Publish,
     Put,
     ScriptChange,
+    Vote,
     Write,
     database_of,
     key_of,
@@ -42,22 +44,14 @@ from causalcast.store.data.operations import (
 )
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.types.values import Value
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.homes.clocks import HomeClocks
 from causalcast.store.engine.homes.contents import EntryContent, decode_content
-from causalcast.store.engine.homes.directory import is_staged
+from causalcast.store.engine.homes.directory import HomeDirectory, is_staged
 from causalcast.store.engine.homes.library_homes import preset_advice
+from causalcast.store.engine.homes.terms import HomeTerms
 from causalcast.store.engine.homes.versions import RecentWrites, load_version
 from causalcast.store.errors import AbortError, TooLargeError, shown
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from causalcast import Tag
-    from causalcast.store.data.database import Database
-    from causalcast.store.data.operations import Vote
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.homes.terms import HomeTerms
 
 logger = logging.getLogger("causalcast")
 

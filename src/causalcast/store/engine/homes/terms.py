@@ -32,9 +32,8 @@ Invariants: the entries that any two sites apply are prefixes of one sequence, a
 author of a delivered message had. An entry costs one message of each voter. The state is O(undecided entries).
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 import msgspec
 
@@ -49,9 +48,6 @@ from causalcast.store.data.operations import (
     Term,
     Vote,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 NO_ENTRY: Final = Position(Term(0, ""), 0)
 MAX_DOUBLINGS: Final = 3

@@ -5,16 +5,12 @@ entry's position. The leader knows which keys the entries since then have writte
 undone. It remembers a bounded number of keys, and takes a position from before these for a write.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 import msgspec
 
 from causalcast.store.data.operations import LogId, Name, Position
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 REMEMBERED_KEYS: Final = 50_000
 """A site remembers the last write of at least so many keys of each home, and at most twice as many."""

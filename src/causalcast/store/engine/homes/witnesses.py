@@ -11,19 +11,14 @@ So a restored site can still vote before it is detected in two cases: its journa
 within about 10 s of the moment at which another site became unreachable.
 """
 
-from __future__ import annotations
-
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from causalcast import member_name
-
-if TYPE_CHECKING:
-    from causalcast import Tag
-    from causalcast.store.engine.core import SiteCore
+from causalcast import Tag, member_name
+from causalcast.store.engine.core import SiteCore
 
 logger = logging.getLogger("causalcast")
 

@@ -8,16 +8,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from causalcast.datatypes.core.timeline import clock_of
+from causalcast.store.data.database import Database
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.data.keys.shards import SHARDS
 from causalcast.store.data.operations import Name, key_of
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.cursors import Cursors
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.homes.staging import Staging
 
 if TYPE_CHECKING:
-    from causalcast.store.data.database import Database
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.cursors import Cursors
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.homes.staging import Staging
     from causalcast.store.engine.places.directory import PlaceDirectory
 
 MAX_EVICTIONS: Final = 1000

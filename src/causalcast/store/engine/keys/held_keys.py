@@ -12,15 +12,11 @@ delivered before that batch. A clock that goes back can still renew a removed ke
 equal, as it does for a key that was given up for lack of memory.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
-    from causalcast.store.data.operations import Name
+from causalcast.store.data.operations import Name
 
 MAX_HELD_BYTES: Final = 16 * 2**20
 """The estimated memory of the keys that a site holds for longer than `MIN_HOLD_MS`."""

@@ -16,20 +16,19 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from causalcast import member_name
+from causalcast.store.config import Config
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.data.operations import NEVER, Publish, name_of
-from causalcast.store.data.replication.replica import BATCH_BYTES
+from causalcast.store.data.replication.replica import BATCH_BYTES, SiteReplica
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.group.neighbours import Neighbours
+from causalcast.store.engine.group.peers import Peers
 from causalcast.store.engine.notifications.subscriber_counts import SubscriberCounts
 from causalcast.store.errors import TooLargeError
 from causalcast.store.patterns import PatternIndex, matcher
 from causalcast.store.resp import Push
 
 if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.group.neighbours import Neighbours
-    from causalcast.store.engine.group.peers import Peers
     from causalcast.store.engine.places.directory import PlaceDirectory
 
 logger = logging.getLogger("causalcast")

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence, Sized
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.data.operations import Publish
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence, Sized
-
     from causalcast.store.engine.places.directory import PlaceDirectory
-
-    pass
 
 
 MAX_ANNOUNCED_BYTES: Final = 64 * 1024

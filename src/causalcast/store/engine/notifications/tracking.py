@@ -15,27 +15,19 @@ sites. Their own site tracks the keys of a request from the moment it leaves. A 
 handed out is invalidated behind that reply, which may show either value.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Final
 
+from causalcast.store.config import Config
 from causalcast.store.data.keys.keyspace import DATABASES
-from causalcast.store.data.operations import Flush, ForwardAnswer, Name, database_of, key_of
-from causalcast.store.engine.client import Block, Wait
-from causalcast.store.resp import Push
+from causalcast.store.data.operations import Flush, Forward, ForwardAnswer, Name, database_of, key_of
+from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.engine.client import Block, Client, Wait
+from causalcast.store.engine.databases import Databases
+from causalcast.store.resp import Arguments, Push, Reply
 from causalcast.store.table import find
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from causalcast.store.config import Config
-    from causalcast.store.data.operations import Forward
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.databases import Databases
-    from causalcast.store.resp import Arguments, Reply
 
 MAX_TRACKED_BYTES: Final = 256 * 2**20
 """The most bytes of names of tracked keys. Beyond this or `tracking-table-max-keys`, the oldest are invalidated."""

@@ -1,21 +1,17 @@
 """Clients that watch keys or are blocked on them."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from causalcast.store.data.operations import Name, key_of
+from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.data.types.stream_values import StreamValue
-
-if TYPE_CHECKING:
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.client import Block, Client
-    from causalcast.store.engine.databases import Databases
+from causalcast.store.engine.client import Block, Client
+from causalcast.store.engine.databases import Databases
 
 _Wanted: TypeAlias = tuple[str, bytes | None]
 """The `kind` and the `group` of a `Block`."""
-_Queue: TypeAlias = "OrderedDict[Client, None]"
+type _Queue = OrderedDict[Client, None]
 """Clients in the order of their arrival. A plain dict would be slow to find its first key after many removals."""
 
 

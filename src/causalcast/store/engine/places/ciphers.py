@@ -5,12 +5,11 @@ key, and the content key under AES-GCM once for each recipient, with a key from 
 batch is the envelope, a random nonce, and the batch under AES-GCM. Senders are not authenticated: the links do that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import secrets
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -18,9 +17,6 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 KEY_BYTES: Final = 32
 MAX_SEALS: Final = 2**24

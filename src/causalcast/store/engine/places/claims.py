@@ -6,18 +6,17 @@ A change of a place hands the keys from holder to holder, so each holder has all
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 
 from causalcast.store.data.operations import Beginning, LostId, Name, Place, PlaceChange
+from causalcast.store.data.replication.replica import SiteReplica
 from causalcast.store.engine.places.table import PlaceTable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.rdb.model import RdbKey
 
 PLACES_ROW: Final = "!places"

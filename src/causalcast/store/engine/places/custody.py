@@ -47,6 +47,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import islice
@@ -57,17 +58,15 @@ import msgspec
 from causalcast import CallError
 from causalcast.store.data.exchange import copies
 from causalcast.store.data.operations import Beginning, Name, Place, PlaceChange
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.places.claims import DEBTS_ROW, KeyClaim, Label, best_of, claim_on, load_debts
+from causalcast.store.engine.places.table import PlaceTable
 from causalcast.store.engine.remote.calls import Confirm, Result, SiteCalls
 from causalcast.store.errors import ReplyError, StoreError, shown
 from causalcast.support.waiting import SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable
-
-    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.places.table import PlaceTable
 
 logger = logging.getLogger("causalcast")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from causalcast import member_name
+from causalcast.store.data.operations import (
+    Place,
+)
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.errors import ReplyError, shown
 
 if TYPE_CHECKING:
-    from causalcast.store.data.operations import (
-        Place,
-    )
-    from causalcast.store.engine.core import SiteCore
     from causalcast.store.engine.places.custody import Custody
     from causalcast.store.engine.places.directory import PlaceDirectory
 

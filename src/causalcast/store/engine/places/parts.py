@@ -1,24 +1,18 @@
 """The one object that the engine has of places."""
 
-from __future__ import annotations
+from collections.abc import Callable
 
-from typing import TYPE_CHECKING
-
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.places.confirming import Confirming
 from causalcast.store.engine.places.custody import Custody
+from causalcast.store.engine.places.directory import PlaceDirectory
 from causalcast.store.engine.places.duties import PlaceDuties
 from causalcast.store.engine.places.forwarding import PlaceForwarding
 from causalcast.store.engine.places.moving import Moving
 from causalcast.store.engine.places.routing import PlaceRouter
 from causalcast.store.engine.places.serving import PlaceServing
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.engine.remote.parts import Remote
-    from causalcast.store.engine.runner import CommandRunner
+from causalcast.store.engine.remote.parts import Remote
+from causalcast.store.engine.runner import CommandRunner
 
 
 class Places:

@@ -14,20 +14,16 @@ in the header, no rule of order or stability changes. The price is the traffic o
 own key pair, so a change of holders hands over no secret, and a missing key only brings the delay back.
 """
 
-from __future__ import annotations
-
 import secrets
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
+from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.engine.group.sites import SiteGroup
 from causalcast.store.engine.places.ciphers import KEY_BYTES, Opener, Sealer
-
-if TYPE_CHECKING:
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.group.sites import SiteGroup
-    from causalcast.store.engine.places.table import PlaceTable
+from causalcast.store.engine.places.table import PlaceTable
 
 PRIVATE_KEY_ROW: Final = "!private-key"
 _PUBLIC_KEYS_ROW: Final = "!public-keys"

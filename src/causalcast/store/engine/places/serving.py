@@ -1,30 +1,24 @@
 """This module is a holder's side of the calls: it runs the requests of other sites' clients."""
 
-from __future__ import annotations
-
 import asyncio
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.group import timeouts
 from causalcast.store.engine.places.session import PlaceSession
 from causalcast.store.engine.places.watches import GuestWatches
 from causalcast.store.engine.remote import calls
 from causalcast.store.engine.remote.calls import CLIENT_GONE, MOVED, Execute, Result
+from causalcast.store.engine.remote.draining import Draining
 from causalcast.store.engine.remote.execution import RemoteClient, load_scripts
+from causalcast.store.engine.remote.parts import Remote
 from causalcast.store.engine.remote.requests import MAX_REQUEST_BYTES
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import ReplyError
-from causalcast.store.resp import NULL_ARRAY, encode
-
-if TYPE_CHECKING:
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.remote.parts import Remote
-    from causalcast.store.engine.runner import CommandRunner
-    from causalcast.store.resp import Arguments, Reply
-
+from causalcast.store.resp import NULL_ARRAY, Arguments, Reply, encode
 
 TURN_S: Final = 0.01
 """After so long, the rest of a request waits for the site's other clients."""

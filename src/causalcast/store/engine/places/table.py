@@ -1,17 +1,13 @@
 """This module has the table of places as a value: which place a key has, and what a change makes of the table."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from causalcast.store.data.keys.keyspace import DATABASES
 from causalcast.store.data.operations import Name, Place, Publish, database_of, key_of
 from causalcast.store.errors import ReplyError, shown
 from causalcast.store.patterns import first_of, matcher
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 MAX_PLACES: Final = 256
 MAX_LISTED: Final = 32

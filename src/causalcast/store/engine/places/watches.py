@@ -4,20 +4,16 @@ A WATCH gets a token for each key, and the EXEC brings the tokens back. The clie
 until the key is written. So a write costs the same however many clients have watched the key and never come back.
 """
 
-from __future__ import annotations
-
 import itertools
 import secrets
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.store.data.operations import Name
+from causalcast.store.engine.access.acl import User
 from causalcast.store.engine.client import Client
-
-if TYPE_CHECKING:
-    from causalcast.store.data.operations import Name
-    from causalcast.store.engine.access.acl import User
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.runner import CommandRunner
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.runner import CommandRunner
 
 MAX_WATCHED_BYTES: Final = 16 * 2**20
 """The estimated memory of the watches. Beyond it the oldest are forgotten, and their transactions fail."""

@@ -4,20 +4,14 @@ A home pops an element a round trip before the client has it. A site that just c
 the jobs that are under way, and at every deploy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
 
+from causalcast.store.engine.client import Client
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from causalcast.store.engine.client import Client
-
 
 QUIET_S: Final = 0.25
 """A worker that has sent no request for so long is taken to have recorded the job that it has popped."""

@@ -4,21 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import functools
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from causalcast.store.data.operations import NEVER
+from causalcast.store.data.operations import NEVER, Forward, Name
 from causalcast.store.engine.access.acl import User
 from causalcast.store.engine.client import Client
 from causalcast.store.engine.remote.pops import POPS
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import ReplyError
+from causalcast.store.resp import Arguments
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.data.operations import Forward, Name
-    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
-    from causalcast.store.resp import Arguments
 
 
 @functools.lru_cache(maxsize=128)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.remote.calls import SiteCalls
 from causalcast.store.engine.remote.draining import Draining
 from causalcast.store.engine.remote.requests import Requests
 from causalcast.store.engine.remote.taking import Taking
+from causalcast.store.engine.runner import CommandRunner
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.runner import CommandRunner
     from causalcast.store.lua.runner import Scripts
 
 

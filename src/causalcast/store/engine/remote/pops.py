@@ -4,13 +4,10 @@ The other commands whose reply has something that the key lacks afterwards are i
 transaction or a script is never undone in part.
 """
 
-from __future__ import annotations
+from typing import Final, NamedTuple
 
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from causalcast.store.data.operations import Forward
-    from causalcast.store.resp import Arguments
+from causalcast.store.data.operations import Forward
+from causalcast.store.resp import Arguments
 
 POPS: Final = {
     **dict.fromkeys((b"lpop", b"blpop"), b"lpush"),

@@ -4,28 +4,22 @@ A pop that has been sent is awaited for as long as its client stays. If the clie
 place, and puts the element back by an ordinary write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
 
 from causalcast import CausalcastError
+from causalcast.store.data.operations import Forward
 from causalcast.store.engine.access.acl import User
 from causalcast.store.engine.client import Client, Wait
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.remote.draining import Draining
 from causalcast.store.engine.remote.pops import Popped, undoing
+from causalcast.store.engine.runner import CommandRunner
 from causalcast.store.errors import NotRunError, ReplyError, UnansweredError, shown
-from causalcast.store.resp import encode
+from causalcast.store.resp import Arguments, encode
 from causalcast.support.waiting import Backoff, result_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from causalcast.store.data.operations import Forward
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.remote.draining import Draining
-    from causalcast.store.engine.runner import CommandRunner
-    from causalcast.store.resp import Arguments
 
 logger = logging.getLogger("causalcast")
 

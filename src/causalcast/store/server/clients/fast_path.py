@@ -5,10 +5,9 @@ as long without the short cut. Each function answers exactly as `Engine.execute`
 that is special in any way.
 """
 
-from __future__ import annotations
-
+from collections import deque
 from time import perf_counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast.store.data.forms import counters
 from causalcast.store.data.keys.shards import SHARDS
@@ -16,15 +15,10 @@ from causalcast.store.data.operations import NEVER, Put
 from causalcast.store.data.replication.replica import BATCH_BYTES
 from causalcast.store.data.row_header import HAS_DEADLINE, IS_COMPACT, VALUE_AT
 from causalcast.store.data.types.values import WHOLE, String
+from causalcast.store.engine.client import Client
 from causalcast.store.primitives import COMPILED, NO_INTEGER, short_integer
-from causalcast.store.resp import encode
+from causalcast.store.resp import Arguments, encode
 from causalcast.store.table import COMMANDS
-
-if TYPE_CHECKING:
-    from collections import deque
-
-    from causalcast.store.engine.client import Client
-    from causalcast.store.resp import Arguments
 
 MAX_SPAN_BYTES: Final = 64 * 1024
 """The most bytes of one span's replies, or of its keys and values, so that they always fit the batch."""

@@ -4,24 +4,19 @@ The Unix socket has the same users as the port, and no TLS. A site replaces a so
 behind, and refuses to start if another server listens there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
 import os
 import socket
+import ssl
 import stat
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
+from causalcast.store.config import Config
 from causalcast.store.errors import StoreError
 from causalcast.support.servers import close_servers, open_server
-
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable
-
-    from causalcast.store.config import Config
 
 EVERY_INTERFACE: Final = "*"
 """Stands for the empty host, since an empty variable or value in a file is no setting. Both have IPv4 and IPv6."""

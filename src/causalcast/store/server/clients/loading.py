@@ -6,8 +6,8 @@ import asyncio
 from collections import deque
 from typing import TYPE_CHECKING, Final, cast
 
-from causalcast import CausalcastError
-from causalcast.store.engine.access.acl import DEFAULT
+from causalcast import CausalcastError, Group
+from causalcast.store.engine.access.acl import DEFAULT, User, Users
 from causalcast.store.engine.info import REDIS_VERSION, as_text
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Reply, RequestParser, Verbatim, encode
@@ -15,8 +15,6 @@ from causalcast.store.server.clients.listeners import addresses_of
 from causalcast.store.table import find
 
 if TYPE_CHECKING:
-    from causalcast import Group
-    from causalcast.store.engine.access.acl import User, Users
     from causalcast.store.server.server import SiteServer
 
 MAX_REQUEST_BYTES: Final = 64 * 1024

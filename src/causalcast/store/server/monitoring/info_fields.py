@@ -1,7 +1,5 @@
 """This module says what the store's own fields of INFO mean. The manual's tables and the metrics' help come from it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 CAUSAL_FIELDS: Final = {

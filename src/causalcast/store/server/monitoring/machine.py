@@ -1,16 +1,11 @@
 """This module reports what runs out on a site's machine: the space on its disk, and the life of its certificates."""
 
-from __future__ import annotations
-
 import contextlib
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from pathlib import Path
 
 from causalcast.support.certificates import CertificateFiles, CertificateWatch
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
 
 
 class MachineFigures:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from prometheus_client import Metric
@@ -11,8 +12,6 @@ from prometheus_client.registry import Collector
 from causalcast.store.server.monitoring.info_fields import CAUSAL_FIELDS, LINK_FIELDS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from causalcast.store.server.server import SiteServer
 
 ANSWER_SECONDS: Final = 5.0

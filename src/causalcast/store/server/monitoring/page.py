@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator, Sequence
 from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
+from causalcast import Status
 from causalcast.store.engine.client import Client
 from causalcast.store.table import find
 from causalcast.support.printable import printable
 from causalcast.support.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from causalcast import Status
     from causalcast.store.engine.engine import Engine
     from causalcast.store.server.server import SiteServer
 

@@ -4,8 +4,6 @@ Numbers pass. A text passes only if it is listed here as one that shows nothing 
 field of INFO is hidden until somebody has thought about it.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from causalcast.store.engine.homes.library_homes import without_keys

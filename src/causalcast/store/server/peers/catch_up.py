@@ -6,13 +6,9 @@ become much quicker. It stops waiting for a site from which nothing comes. The m
 in seconds.
 """
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final
 
 FRESH_S: Final = 1.0
 """An echo that comes within this time ends the wait for its author."""

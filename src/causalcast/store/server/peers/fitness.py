@@ -25,15 +25,14 @@ import logging
 import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from causalcast import member_name
+from causalcast import Group, member_name
 from causalcast.store.data.operations import SiteFitness
+from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.group import timeouts
+from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.homes.terms import sites_of
 
 if TYPE_CHECKING:
-    from causalcast import Group
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
     from causalcast.store.engine.places.directory import PlaceDirectory
 
 logger = logging.getLogger("causalcast")

@@ -1,14 +1,9 @@
 """This module says which other sites there are, and which of them can be reached."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from causalcast import (
-        Group,
-        MembershipChanged,
-    )
+from causalcast import (
+    Group,
+    MembershipChanged,
+)
 
 
 class SiteMembership:

@@ -12,17 +12,17 @@ import math
 import time
 from typing import TYPE_CHECKING, Any
 
+from causalcast import Group
+from causalcast.store.config import Config
+from causalcast.store.engine.homes.directory import HomeDirectory
 from causalcast.store.engine.info import as_field
+from causalcast.store.engine.places.duties import PlaceDuties
 from causalcast.store.server.peers.catch_up import STANDSTILL_S, StartupCatchUp
+from causalcast.store.server.peers.fitness import Fitness
+from causalcast.store.server.peers.membership import SiteMembership
 
 if TYPE_CHECKING:
-    from causalcast import Group
-    from causalcast.store.config import Config
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.places.duties import PlaceDuties
     from causalcast.store.engine.places.moving import Moving
-    from causalcast.store.server.peers.fitness import Fitness
-    from causalcast.store.server.peers.membership import SiteMembership
 
 logger = logging.getLogger("causalcast")
 

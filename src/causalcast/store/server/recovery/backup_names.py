@@ -5,22 +5,17 @@ site that has that lock. Any other site takes a name of its own. The backup of a
 successor gets the configured name, which is the one that backup jobs copy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib
 import os
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 from urllib.parse import quote
 
 from causalcast.store.rdb.writing import SITE_HEADER_BYTES, is_of_another_site
 from causalcast.store.server.recovery.restore_record import is_restored_file
 from causalcast.support.whole_files import rename
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 class BackupNames:

@@ -9,8 +9,6 @@ over 4,000 elements or 1 MiB, and streams of over an eighth of that size. It als
 faster than the site encodes for 30 rounds. The fork pauses the site for a time that grows with the site's memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -23,13 +21,19 @@ import tempfile
 import threading
 import time
 import warnings
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+from typing import IO, Any, Final, NamedTuple, NoReturn
 
+from causalcast.datatypes.comparing.comparison import Written
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.exchange.snapshot import SEGMENT_BYTES, BackupSnapshot, Merge
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.core import SiteCore
+from causalcast.store.engine.homes.directory import HomeDirectory
+from causalcast.store.engine.places.directory import PlaceDirectory
 from causalcast.store.errors import ReplyError
 from causalcast.store.migration.rules import BackupRules, listed
 from causalcast.store.rdb.writing import HEADER_BYTES, SITE, is_own
@@ -38,15 +42,6 @@ from causalcast.store.server.recovery import group_memory
 from causalcast.store.server.recovery.backup_names import BackupNames
 from causalcast.store.server.recovery.restore_record import publish_backup
 from causalcast.support.waiting import poll_until, result_of
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-
-    from causalcast.datatypes.comparing.comparison import Written
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.core import SiteCore
-    from causalcast.store.engine.homes.directory import HomeDirectory
-    from causalcast.store.engine.places.directory import PlaceDirectory
 
 logger = logging.getLogger("causalcast")
 

@@ -5,23 +5,18 @@ moves the old journal into a new folder, and leaves a symbolic link under the re
 a folder. All functions block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast import Gap
 from causalcast.store.errors import StoreError
 from causalcast.support.whole_files import rename, replacing, sync_folder
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from causalcast import Gap
 
 logger = logging.getLogger("causalcast")
 

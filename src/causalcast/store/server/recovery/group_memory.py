@@ -5,8 +5,6 @@ group, by which Linux ends all its processes together. There the site must end i
 Source: the kernel's "Control Group v2".
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Final

@@ -15,22 +15,21 @@ An example. paris holds the place `eu:*`. It is partitioned, runs `INCR eu:visit
    from the previous journal into a second file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging
 import mmap
 import time
 import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
-from causalcast import JournalError
+from causalcast import JournalError, Lost, State
 from causalcast.store.data.database import Database
 from causalcast.store.data.exchange.digests import Digests
 from causalcast.store.data.exchange.portable import digest_of_groups, value_of
@@ -45,11 +44,6 @@ from causalcast.store.migration.files import publish
 from causalcast.store.rdb import model, writing
 from causalcast.store.rdb.reading import read_fields, read_file
 from causalcast.support.whole_files import rename
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from causalcast import Lost, State
 
 logger = logging.getLogger("causalcast")
 

@@ -4,10 +4,9 @@ Every operation that a client was told to have taken effect gives at least one c
 operation, an ECHO describes it. `_shown` has a case for each type of operation, so mypy refuses a new type without one.
 """
 
-from __future__ import annotations
-
 import zlib
-from typing import TYPE_CHECKING, Any, assert_never
+from collections.abc import Iterable, Iterator
+from typing import Any, assert_never
 
 from causalcast.store.data import operations as ops
 from causalcast.store.data.keys.keyspace import LIBRARIES, MOVING_VALUES
@@ -23,11 +22,7 @@ from causalcast.store.data.types.sorted_set_values import SortedSet
 from causalcast.store.data.types.stream_values import StreamValue
 from causalcast.store.data.types.values import String
 from causalcast.store.engine.homes.staging import requested_operations
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from causalcast.store.resp import Arguments
+from causalcast.store.resp import Arguments
 
 
 def commands_for(operations: list[Operation]) -> list[Arguments]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Final
 
 from causalcast.store.engine.client import Client, Wait
@@ -21,12 +22,10 @@ from causalcast.store.engine.coordination.replay import (
 from causalcast.store.errors import ReplyError
 from causalcast.store.resp import Arguments, Encoded, Reply, RequestParser, quoted
 from causalcast.store.server.recovery.folders import fingerprint_of, folders_of
+from causalcast.store.server.recovery.lost_writes import Entries, LostWrites
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.server.recovery.lost_writes import Entries, LostWrites
 
 SHOWN: Final = 100
 """Entries or commands of each kind in a reply."""

@@ -12,34 +12,28 @@ had not acknowledged. Batches that still wait when their site resynchronizes aga
 keys have been split among several places since, the commands for the other places count as `failed`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import mmap
 import os
 import zlib
+from collections.abc import AsyncIterator, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
-from causalcast.store.data.operations import EntryVote, unpack
+from causalcast import Gap, Lost
+from causalcast.store.data.operations import EntryVote, HomeEntry, LostId, unpack
 from causalcast.store.engine.coordination.replay import ENTRY, LostHeader
 from causalcast.store.engine.homes.contents import decode_content
+from causalcast.store.engine.homes.dropped import DroppedEntries
 from causalcast.store.errors import ReplyError, StoreError
 from causalcast.store.resp import Arguments, quoted, words
 from causalcast.store.server.recovery.lost_commands import commands_for
 from causalcast.support.whole_files import PRIVATE, replacing
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable, Iterator
-
-    from causalcast import Gap, Lost
-    from causalcast.store.data.operations import HomeEntry, LostId
-    from causalcast.store.engine.homes.dropped import DroppedEntries
-
-    Entries = list[tuple[LostHeader, list[Arguments]]]
+type Entries = list[tuple[LostHeader, list[Arguments]]]
 
 logger = logging.getLogger("causalcast")
 

@@ -12,12 +12,12 @@ from causalcast import (
     Tag,
     member_name,
 )
+from causalcast.store.engine.client import Client
+from causalcast.store.server.peers.membership import SiteMembership
+from causalcast.store.server.replication.sender import BatchSender
 
 if TYPE_CHECKING:
-    from causalcast.store.engine.client import Client
     from causalcast.store.engine.places.directory import PlaceDirectory
-    from causalcast.store.server.peers.membership import SiteMembership
-    from causalcast.store.server.replication.sender import BatchSender
 
 
 class Acknowledgements:

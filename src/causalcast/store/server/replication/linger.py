@@ -7,12 +7,8 @@ A batch stays open for up to a millisecond. Answering first and sending later wo
 could then acknowledge a write that is in no message, no journal and no list of lost writes.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
+from collections.abc import Collection
+from typing import Final
 
 LINGER_S: Final = 0.001
 """The longest that a batch waits for more clients."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from causalcast import (
@@ -25,16 +26,14 @@ from causalcast.store.data.operations import (
     Signal,
     SiteProbe,
 )
+from causalcast.store.server.peers.catch_up import StartupCatchUp
+from causalcast.store.server.peers.probes import Probes
+from causalcast.store.server.peers.readiness import Readiness
+from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from causalcast.store.engine.engine import Engine
-    from causalcast.store.server.peers.catch_up import StartupCatchUp
-    from causalcast.store.server.peers.probes import Probes
-    from causalcast.store.server.peers.readiness import Readiness
     from causalcast.store.server.replication.comparisons import Comparisons
-    from causalcast.support.lag import Lag
 
 logger = logging.getLogger("causalcast")
 

@@ -12,13 +12,11 @@ thread syncs while another client is active, and while recent syncs were slow. T
 attempt: the thread's path handles every failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from causalcast import (
     CausalcastError,
@@ -26,15 +24,13 @@ from causalcast import (
     JournalError,
     Tag,
 )
+from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.engine.client import Client
+from causalcast.store.engine.statistics import Statistics
+from causalcast.store.server.clients.connection import ClientConnection
 from causalcast.store.server.replication.linger import LINGER_S, Linger
+from causalcast.store.server.replication.sender import BatchSender
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
-
-if TYPE_CHECKING:
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.client import Client
-    from causalcast.store.engine.statistics import Statistics
-    from causalcast.store.server.clients.connection import ClientConnection
-    from causalcast.store.server.replication.sender import BatchSender
 
 STALL_S: Final = 1.0
 """Reads wait for the journal no longer than this. Writes fail after so long if the journal reports errors."""

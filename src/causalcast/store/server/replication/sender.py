@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from causalcast import (
@@ -10,15 +11,13 @@ from causalcast import (
     NoRoomError,
     Tag,
 )
+from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.server.peers.backlog import BacklogPolicy
+from causalcast.store.server.recovery.lost_writes import LostWrites
 from causalcast.support.lag import Lag
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.store.data.replication.replica import SiteReplica
     from causalcast.store.engine.places.sealing import Sealing
-    from causalcast.store.server.peers.backlog import BacklogPolicy
-    from causalcast.store.server.recovery.lost_writes import LostWrites
 
 _PLACED: Final = "p"
 """The topic of the batches that only some sites get."""

@@ -1,14 +1,11 @@
 """This module paces the passes that drop the metadata of stable writes, which is called *settling* a key."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
-    from causalcast.store.engine.databases import Databases
+from causalcast.store.config import Config
+from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.engine.databases import Databases
 
 KEYS_PER_TURN: Final = 500
 """The keys that are settled, or looked at for expiry, in one turn of the event loop."""

@@ -1,23 +1,18 @@
 """This module decides when a site measures its unsettled memory, and whether that has reached `backlog-memory`."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os
 import resource
 import time
+from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from causalcast.store.config import Config
 from causalcast.store.data.keys import unsettled
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from causalcast.store.config import Config
-    from causalcast.store.data.replication.replica import SiteReplica
+from causalcast.store.data.replication.replica import SiteReplica
 
 LEAST_LIMIT: Final = 4 * 2**20
 SIZES_PER_TURN: Final = 2000

@@ -12,22 +12,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
+from causalcast.protocols.tcb.delivery.relay import RelayCursor
 from causalcast.runtime.hosts.tcb.reachability.collector import Collector, Subscription
 from causalcast.runtime.hosts.tcb.reachability.failure_detector import FailureDetector, is_patient
 from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 from causalcast.runtime.hosts.tcb.reachability.relay import Relays
 from causalcast.runtime.hosts.tcb.reachability.repair_pacing import RepairPacing
+from causalcast.runtime.links.rpc import OpenRelay, Rpc
 from causalcast.support.waiting import QUICK_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.delivery.relay import RelayCursor
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.links.rpc import OpenRelay, Rpc
 
 
 class Reachability:

@@ -17,9 +17,13 @@ Waking a process costs more than its periodic work. So an idle subscriber does t
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.protocols.ordering.idle import gathering_ns
+from causalcast.protocols.tcb.delivery.relay import RelayCursor
+from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 from causalcast.runtime.hosts.tcb.reachability.relay import RELAY_PART, RelayPart
 from causalcast.runtime.journal.inputs import AskedToBeSpared, Relayed
 from causalcast.runtime.limits import (
@@ -30,17 +34,11 @@ from causalcast.runtime.limits import (
     SILENCE_S,
     STATE_WINDOW_BYTES,
 )
-from causalcast.runtime.links.rpc import OpenRelay
+from causalcast.runtime.links.rpc import OpenRelay, Rpc
 from causalcast.runtime.transport.frames import LinkError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.delivery.relay import RelayCursor
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
-    from causalcast.runtime.links.rpc import Rpc
 
 
 class Collector:

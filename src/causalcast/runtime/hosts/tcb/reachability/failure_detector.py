@@ -16,10 +16,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
 from causalcast.protocols.unattended import members_to_evict
+from causalcast.runtime.hosts.settings import Settings
+from causalcast.runtime.hosts.tcb.reachability.collector import Subscription
+from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 from causalcast.runtime.journal.inputs import Suspected, Voted, Withdrawn
 from causalcast.runtime.limits import (
     ABSENT_S,
@@ -33,13 +38,7 @@ from causalcast.runtime.limits import (
 from causalcast.runtime.transport.identity import is_expected_back, is_stateless
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.hosts.settings import Settings
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability.collector import Subscription
-    from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 
 
 def is_patient(settings: Settings) -> bool:

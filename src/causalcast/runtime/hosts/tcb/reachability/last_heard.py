@@ -12,18 +12,12 @@ parks nobody needlessly. But `silence_s` counts from 0 s, because it ignores the
 is not late.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Mapping
 
+from causalcast.model import ProcessId
 from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from causalcast.model import ProcessId
-    from causalcast.runtime.links.dynamic_mesh import DynamicMesh
+from causalcast.runtime.links.dynamic_mesh import DynamicMesh
 
 
 class LastHeard:

@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from causalcast.model import ProcessId
+from causalcast.runtime.hosts.tcb.reachability import Reachability
+from causalcast.runtime.transport.endpoint import LinkState
+
 if TYPE_CHECKING:
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability import Reachability
-    from causalcast.runtime.transport.endpoint import LinkState
 
 
 def described(link: LinkState, host: MemberCore, reachability: Reachability, backlog_bytes: int) -> LinkState:

@@ -31,13 +31,17 @@ import asyncio
 import itertools
 import logging
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
+from causalcast.protocols.tcb.delivery.relay import RelayCursor
 from causalcast.protocols.tcb.wire.messages import member_of
+from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
 from causalcast.runtime.journal.inputs import Relayed
 from causalcast.runtime.limits import (
     FAR_S,
@@ -51,21 +55,15 @@ from causalcast.runtime.limits import (
     SEARCH_S,
     STATE_WINDOW_BYTES,
 )
-from causalcast.runtime.links.rpc import OpenRelay, PeerAnswer, Question
+from causalcast.runtime.links.member_link import MemberLink
+from causalcast.runtime.links.rpc import OpenRelay, PeerAnswer, Question, Rpc
 from causalcast.runtime.transport.address import Address, InvalidAddressError
+from causalcast.runtime.transport.connection import Connection
 from causalcast.runtime.transport.frames import LinkError
 from causalcast.support.waiting import SLOW_POLL_S, Backoff, poll_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from causalcast.model import ProcessId
-    from causalcast.protocols.tcb.delivery.relay import RelayCursor
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability.last_heard import LastHeard
-    from causalcast.runtime.links.member_link import MemberLink
-    from causalcast.runtime.links.rpc import Rpc
-    from causalcast.runtime.transport.connection import Connection
 
 
 class RelayPart(msgspec.Struct, array_like=True, gc=False):

@@ -15,20 +15,19 @@ has stalled.
 
 from __future__ import annotations
 
+import asyncio
 import time
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
+from causalcast.model import ProcessId
 from causalcast.protocols.tcb.wire.messages import member_of
+from causalcast.runtime.hosts.tcb.reachability.relay import Relays
 from causalcast.runtime.limits import RELAY_BEGINS_S
 from causalcast.support.waiting import POLL_S, SLOW_POLL_S, poll_until
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Iterable
-
-    from causalcast.model import ProcessId
     from causalcast.runtime.hosts.tcb.core import MemberCore
-    from causalcast.runtime.hosts.tcb.reachability.relay import Relays
 
 
 class RepairPacing:
