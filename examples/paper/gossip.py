@@ -1,5 +1,7 @@
 """Infect-and-die gossip: a process passes each new message to `fanout` others, chosen at random, once."""
 
+from typing import override
+
 from causalcast.model import Event, Message, ProcessId, Roster, Tag
 from causalcast.protocols import BroadcastMessage, CarriedMessage, Dissemination, Port, Stack, Timer, WireMessage
 from causalcast.protocols.membership import StaticMembership
@@ -12,6 +14,7 @@ class Rumour(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=500):
     counter: int
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
@@ -23,10 +26,12 @@ class Gossip(Dissemination):
         self.fanout = min(fanout, len(self.others))
         self.seen: set[WireMessage] = set()
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         self.seen.add(message)
         self.port.send(self.port.random.sample(self.others, self.fanout), message)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         if isinstance(message, Rumour) and message not in self.seen:
             self.broadcast(message)
@@ -42,22 +47,28 @@ class OnArrival(Ordering):
         self.dissemination = dissemination
         self.sent = 0
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         self.sent += 1
         self.dissemination.broadcast(Rumour(self.port.name, self.sent, payload))
         return Tag(self.port.name, self.sent, (), (), NOBODY)
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         if isinstance(message, Rumour):
             self.port.deliver(Message(message.payload, Tag(message.origin, message.counter, (), (), NOBODY)))
 
+    @override
     def pending(self, origin: ProcessId) -> int:
         return 0
 
+    @override
     def start(self) -> None: ...
 
+    @override
     def take(self, event: Event) -> None: ...
 
+    @override
     def timer(self, timer: Timer) -> None: ...
 
 

@@ -1,6 +1,7 @@
 """Gossip with a second phase: after a while the origin offers its message to all, and sends it to those who ask."""
 
 from dataclasses import replace
+from typing import override
 
 import gossip
 
@@ -26,6 +27,7 @@ class Repaired(gossip.Gossip):
         self.wait_ns = wait_ms * 1_000_000
         self.kept: dict[tuple[ProcessId, int], gossip.Rumour] = {}
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, gossip.Rumour)
         super().broadcast(message)
@@ -33,10 +35,12 @@ class Repaired(gossip.Gossip):
         if message.origin == self.port.name:
             self.port.set_timer(self.wait_ns, ("offer", message.counter))
 
+    @override
     def timer(self, timer: Timer) -> None:
         assert isinstance(timer, tuple)
         self.port.send(self.others, Offer(timer[1]))
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         match message:
             case Offer(counter) if (sender, counter) not in self.kept:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import override
 
 import gossip
 
@@ -22,10 +23,12 @@ class Sequencer(Dissemination):
         self.port = port
         self.everybody = membership.roster.names
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, gossip.Rumour)
         self.port.send(self.everybody[:1], Submit(message))
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         if isinstance(message, Submit):
             self.port.send(self.everybody, message.rumour)

@@ -1,7 +1,7 @@
 """Causal order: `Fifo`, and a message also waits for what its broadcaster had taken."""
 
 from dataclasses import replace
-from typing import ClassVar
+from typing import ClassVar, override
 
 import fifo
 
@@ -26,6 +26,7 @@ class Causal(fifo.Fifo):
         super().__init__(port, membership, dissemination)
         self._taken = dict.fromkeys(self._roster, 0)
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         self._delivered[self._me] += 1
         needs = tuple(self._taken.values())
@@ -33,11 +34,13 @@ class Causal(fifo.Fifo):
         self._dissemination.broadcast(message)
         return self._tag(message)
 
+    @override
     def take(self, event: Event) -> None:
         if isinstance(event, Delivered):
             tag = event.message.tag
             self._taken[tag.origin] = tag.counter
 
+    @override
     def _ready(self, message: fifo.FifoMessage) -> bool:
         assert isinstance(message, CausalMessage)
         known = zip(message.needs, self._delivered.values(), strict=True)

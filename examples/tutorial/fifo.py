@@ -1,6 +1,6 @@
 """FIFO: the messages of one member are delivered in the order in which it broadcast them."""
 
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import Event, Message, ProcessId, ProtocolViolationError, Tag
 from causalcast.protocols import BroadcastMessage, Port, Stack, Timer
@@ -29,15 +29,18 @@ class Fifo(Ordering):
         self._delivered = dict.fromkeys(self._roster, 0)
         self._waiting: dict[tuple[ProcessId, int], FifoMessage] = {}
 
+    @override
     def start(self) -> None:
         """Nothing to prepare."""
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         self._delivered[self._me] += 1
         message = FifoMessage(self._me, self._delivered[self._me], payload)
         self._dissemination.broadcast(message)
         return self._tag(message)
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         if not isinstance(message, FifoMessage):
             return
@@ -59,16 +62,20 @@ class Fifo(Ordering):
         counts = tuple(message.counter if name == message.origin else 0 for name in self._roster)
         return Tag(message.origin, message.counter, (), counts, self._roster)
 
+    @override
     def take(self, event: Event) -> None:
         """Nothing depends on what the application has taken."""
 
+    @override
     def timer(self, timer: Timer) -> None:
         """No timers are set."""
 
+    @override
     def pending(self, origin: ProcessId) -> int:
         return sum(each.origin == origin for each in self._waiting.values())
 
     @property
+    @override
     def unstable(self) -> int:
         return 0
 

@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
-from typing import Final
+from typing import Final, override
 
 from benchmarks.breadth_member import ALL_LOADS, LOADS, ONE_READER
 from benchmarks.peers.programs import server_command
@@ -106,14 +106,17 @@ class System:
 class Nodes(System):
     """Members that are `causalcast node`."""
 
+    @override
     def _command(self, name: str, number: int) -> list[str]:
         peers = ",".join(f"m{each}={address}" for each, address in enumerate(self._addresses))
         where = ["--listen", self._addresses[number], "--peers", peers]
         return [sys.executable, "-m", "causalcast", name, f"m{number}", *where, "--topics", "--log-level", "error"]
 
+    @override
     def _wait_until_ready(self) -> None:
         """A node says nothing. The first round waits for it."""
 
+    @override
     def _run(self, name: str, shares: list[list[tuple[str, bytes]]], owed: list[int]) -> None:
         def read(member: SyncChild, deliveries: int, broadcasts: int) -> None:
             assert member.stdout is not None

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from statistics import median
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 import msgspec
 
@@ -45,6 +45,7 @@ class BareReader(asyncio.Protocol):
         self._queue: deque[LabelledMessage] = deque()
         self._waiter: asyncio.Future[None] | None = None
 
+    @override
     def data_received(self, data: bytes) -> None:
         data = self._rest + data
         position = 0

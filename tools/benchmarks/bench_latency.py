@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from statistics import median, quantiles
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from benchmarks.bench_breadth import SETTLING_S, TAIL_S, System, write_lines
 from benchmarks.latency_member import STREAMS, Stream
@@ -91,6 +91,7 @@ class TimedSystem(System):
         time.sleep(TAIL_S)
         return round_of(STREAMS[load].on(self._name), (self._cpu_ns() - began) / 1000, sent, arrived)
 
+    @override
     def _command(self, name: str, number: int) -> list[str]:
         return [*self._prefix, sys.executable, "-m", "benchmarks.latency_member", name, str(number), *self._addresses]
 

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from random import Random
 from time import process_time
-from typing import Any
+from typing import Any, override
 
 import simpy
 
@@ -115,6 +115,7 @@ class FloodingStack(Stack):
 
     neighbours: dict[ProcessId, tuple[ProcessId, ...]]
 
+    @override
     def process(self, port: Port, roster: Roster) -> Flooding:  # type: ignore[override] # no layers
         return Flooding(port, roster, self.neighbours[port.name])
 

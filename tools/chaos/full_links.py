@@ -17,7 +17,7 @@ import random
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, cast
+from typing import Any, Final, cast, override
 
 from causalcast.testing import Cluster
 from chaos.sites.connection import Connection, Error, NoReplyError
@@ -108,6 +108,7 @@ class Verdict:
     requests: int = 0
     lags: int = 0
 
+    @override
     def __str__(self) -> str:
         outcome = "; ".join(f"{check} FAILED: {why}" for check, why in self.failures.items()) or "ok"
         return f"{outcome} ({self.elements} elements, {self.requests} requests and {self.lags} lags judged)"

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import msgspec
 from prometheus_client.parser import text_string_to_metric_families
@@ -52,6 +52,7 @@ class Member(Node):
         self._lines = 0
         self._identities = 1
 
+    @override
     async def start(self) -> None:
         """Begin a run. With a journal, the member goes on where its last run ended."""
         await super().start()
@@ -142,6 +143,7 @@ class Member(Node):
             raise ValueError(head)
         return body
 
+    @override
     async def kill(self, *, gently: bool = False) -> None:
         """`kill -9` or SIGTERM, until `revive`."""
         self._down += 1

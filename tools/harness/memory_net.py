@@ -9,7 +9,7 @@ read all that a member has written (`Wire.seen`), and feed a member that has ask
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 from unittest import mock
 
 from causalcast.runtime.transport import resolver
@@ -58,6 +58,7 @@ class Wire(asyncio.Transport):
         self._protocol = protocol
         self._closing = False
 
+    @override
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._closing:
             return
@@ -74,6 +75,7 @@ class Wire(asyncio.Transport):
             self._protocol.buffer_updated(size)
             data = data[size:]
 
+    @override
     def close(self) -> None:
         if not self._closing:
             self._closing = True
@@ -81,6 +83,7 @@ class Wire(asyncio.Transport):
             if self.other is not None:
                 self._loop.call_soon(self.other.hang_up)
 
+    @override
     def abort(self) -> None:
         self.close()
 
@@ -90,15 +93,19 @@ class Wire(asyncio.Transport):
             self._protocol.eof_received()
             self.close()
 
+    @override
     def is_closing(self) -> bool:
         return self._closing
 
+    @override
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Everything is taken at once."""
 
+    @override
     def pause_reading(self) -> None:
         """What arrives is handed over all the same: a member must bear that."""
 
+    @override
     def resume_reading(self) -> None:
         """See `pause_reading`."""
 
@@ -115,21 +122,25 @@ class MemoryLoop(asyncio.SelectorEventLoop):
         self._dialled: dict[socket.socket, int] = {}
         self.set_exception_handler(self._collect)
 
+    @override
     async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         self.listening[port] = protocol_factory
         return MemoryServer(self, port)
 
+    @override
     def run_forever(self) -> None:
         """Run without a resolver, which no name that the fuzzer makes up may reach."""
         unknown = socket.gaierror(socket.EAI_NONAME, "no such name")
         with mock.patch.object(resolver, "ask_resolver", lambda _, on_answer: on_answer(unknown)):
             super().run_forever()
 
+    @override
     async def sock_connect(self, sock: socket.socket, address: Any) -> None:
         """Note the port; the socket itself is never connected."""
         sock.close()
         self._dialled[sock] = address[1]
 
+    @override
     async def create_connection(self, protocol_factory: Any, *_: Any, sock: Any = None, **__: Any) -> Any:
         port = self._dialled.pop(sock)
         if port not in self.listening:

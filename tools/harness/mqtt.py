@@ -11,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
@@ -37,6 +37,7 @@ class BrokerChild(Child):
         """Give further options to the next start."""
         self._line = [*self._line, *options]
 
+    @override
     async def start(self) -> None:
         await super().start()
         deadline = time.monotonic() + START_S

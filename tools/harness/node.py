@@ -4,7 +4,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -40,10 +40,12 @@ class Node(Child):
         self._on_event = on_event
         self._following: asyncio.Task[None] | None = None
 
+    @override
     async def start(self) -> None:
         await super().start()
         self._following = asyncio.create_task(self._follow(self.output))
 
+    @override
     async def __aexit__(self, *_: object) -> None:
         await self.kill()
         if self._following is not None:

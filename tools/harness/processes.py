@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 import msgspec
 
@@ -165,6 +165,7 @@ class SyncChild(subprocess.Popen[Any]):
         _started[:] = [child for child in _started if child.returncode is None]
         _started.append(self)
 
+    @override
     def __exit__(self, kind: type[BaseException] | None, *details: Any) -> None:
         if kind is not None:
             self.end()

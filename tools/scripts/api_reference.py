@@ -48,6 +48,7 @@ def definitions(module: str, body: list[ast.stmt]) -> Iterator[Definition]:
             case (
                 ast.Assign(targets=[ast.Name(name) | ast.Attribute(ast.Name("self"), name)])
                 | ast.AnnAssign(target=ast.Name(name) | ast.Attribute(ast.Name("self"), name))
+                | ast.TypeAlias(ast.Name(name))
             ):
                 yield Definition(module, name, node, ast.get_docstring(ast.Module([following], [])) or "")
 

@@ -24,7 +24,7 @@ from importlib import import_module
 from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.metadata import version as version_of
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
@@ -140,6 +140,7 @@ def _is_requested() -> bool:
 class CompileStore(BuildHookInterface):  # type: ignore[type-arg]
     """This hook adds the compiled core to a wheel, on request."""
 
+    @override
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version == "editable" or not _is_requested():
             return

@@ -11,7 +11,7 @@ import re
 import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
@@ -74,6 +74,7 @@ def with_absolute_links(markdown: str, home: str) -> str:
 class FromGit(MetadataHookInterface):
     """The hook that fills in the dynamic fields of pyproject.toml."""
 
+    @override
     def update(self, metadata: dict[str, Any]) -> None:
         root = Path(self.root)
         readme, links = (root / "README.md").read_text(encoding="utf-8"), {}

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.audit import kafka_settings
 from causalcast.audit.errors import InputUnusable
@@ -37,5 +37,6 @@ class KafkaTopic:
         """Return the options as those of librdkafka."""
         return kafka_settings.for_librdkafka(self.options)
 
+    @override
     def __str__(self) -> str:
         return f"{SCHEME}{self.servers}/{self.topic}"

@@ -5,7 +5,7 @@ import contextlib
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -40,6 +40,7 @@ class DemoMember(ChildMember):
         self._start_at = time.time()
         self._late: list[float] = []
 
+    @override
     def delay(self, sender: str, receiver: str) -> float:
         return network.delay(self._plan.seed, sender, receiver, time.time() - self._start_at)
 

@@ -1,5 +1,7 @@
 """What can be wrong with an experiment or its results. Each error is one line that names the file."""
 
+from typing import override
+
 from causalcast.model import CausalcastError
 
 
@@ -19,6 +21,7 @@ class UnknownExperimentError(CausalcastError, KeyError):
         self.name = name
         self.known = known
 
+    @override
     def __str__(self) -> str:
         return f"no experiment is called {self.name!r}, and no such file exists; there are {', '.join(self.known)}"
 

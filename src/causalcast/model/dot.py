@@ -1,6 +1,6 @@
 """Dots: the broadcaster of a message, and its number there (Younes 2023, section 4.4.3)."""
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, override
 
 ProcessId: TypeAlias = str
 """The name of a process, unique in its group for as long as the group exists."""
@@ -21,6 +21,7 @@ class Dot(NamedTuple):
     origin: ProcessId
     counter: int
 
+    @override
     def __str__(self) -> str:
         return f"{self.origin}:{self.counter}"
 

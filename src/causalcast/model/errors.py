@@ -1,5 +1,7 @@
 """The errors that causalcast raises deliberately. Each names the offending value and says what to do."""
 
+from typing import override
+
 from causalcast import model  # for annotations, which a direct import would make cyclic
 
 
@@ -55,6 +57,7 @@ class ServiceError(CausalcastError):
         self.reason = reason
         """The text that the responder has given."""
 
+    @override
     def __str__(self) -> str:
         return f"a request to {self.topic!r} has failed: {self.reason}"
 
@@ -99,6 +102,7 @@ class UnknownStackError(CausalcastError, KeyError):
         self.known = known
         self._advice = advice or f"Choose one of {', '.join(known)}"
 
+    @override
     def __str__(self) -> str:
         return f"no stack is called {self.name!r}. {self._advice}"
 

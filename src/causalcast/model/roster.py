@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from copy import copy
-from typing import ClassVar, Final, Self
+from typing import ClassVar, Final, Self, override
 
 from causalcast.model.dot import ProcessId
 from causalcast.model.errors import InvalidNameError, NotAMemberError
@@ -118,13 +118,16 @@ class Roster:
     def __len__(self) -> int:
         return len(self.names)
 
+    @override
     def __eq__(self, other: object) -> bool:
         return self is other or (isinstance(other, Roster) and self.names == other.names and self.topic == other.topic)
 
+    @override
     def __hash__(self) -> int:
         # Rosters that differ mostly do so here; all names of thousands take long.
         return hash((len(self.names), self.names[:1], self.names[-1:], self.topic))
 
+    @override
     def __repr__(self) -> str:
         return f"Roster({', '.join(self.names)})"
 
@@ -143,6 +146,7 @@ class RunRoster(Roster):
         super().__init__((), group=group)
         self.run = run
 
+    @override
     def unique_name(self, origin: ProcessId) -> str:
         """Return `origin` with the run as its suffix, such as `paris+1f0c9a3e`."""
         return f"{origin}+{self.run:08x}"

@@ -1,6 +1,7 @@
 """Version vectors over a roster (Younes 2023, section 2.4.1.6)."""
 
 from collections.abc import Iterator
+from typing import override
 
 from causalcast.model.dot import ProcessId
 from causalcast.model.errors import IncomparableTagsError
@@ -52,14 +53,17 @@ class VersionVector:
         """Member and count, in roster order, zeros left out."""
         return ((name, count) for name, count in zip(self.roster.names, self.counts, strict=True) if count)
 
+    @override
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, VersionVector):
             return NotImplemented
         return self.counts == other.counts and self.roster == other.roster
 
+    @override
     def __hash__(self) -> int:
         return hash(self.counts)
 
+    @override
     def __repr__(self) -> str:
         return f"VersionVector({', '.join(f'{name}={count}' for name, count in self.items())})"
 

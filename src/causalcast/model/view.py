@@ -8,6 +8,7 @@ delivered afterwards follows it and is born in its epoch or later.
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from typing import override
 
 import msgspec
 
@@ -68,6 +69,7 @@ class View(Roster):
         """This view as plain data, without its group."""
         return ViewState(self.names, self.version, self.epoch, self.born, self.suffixes)
 
+    @override
     def __reduce__(self) -> tuple[type[View], tuple[object, ...]]:
         # Without the chain of later views, which pickle would follow by recursion.
         return View, (self.names, self.topic, self.version, self.group, self.epoch, self.born, self.suffixes)
@@ -90,10 +92,12 @@ class View(Roster):
         self._next = View(names, self.topic, self.version + 1, self.group, epoch, born, self.suffixes)
         return self._next
 
+    @override
     def shares_order_with(self, other: Roster) -> bool:
         """All views of a group share one order."""
         return isinstance(other, View) and self.group == other.group and self.topic == other.topic
 
+    @override
     def has_forgotten(self, name: ProcessId, known_in: Roster | None = None) -> bool:
         """See `Roster.has_forgotten`. Without `known_in` it costs one look-up per later view of this process."""
         if isinstance(known_in, View):

@@ -9,7 +9,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any, cast, override
 
 from causalcast.mqtt.limits import READ_AHEAD_BYTES
 
@@ -21,15 +21,19 @@ class PassingProtocol(asyncio.Protocol):
         self._above = above
         self._below: asyncio.Transport
 
+    @override
     def eof_received(self) -> bool | None:
         return self._above.eof_received()
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._above.connection_lost(exc)
 
+    @override
     def pause_writing(self) -> None:
         self._above.pause_writing()
 
+    @override
     def resume_writing(self) -> None:
         self._above.resume_writing()
 
@@ -42,6 +46,7 @@ class SocketReader(PassingProtocol):
         super().__init__(above)
         self._on_input = on_input
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._below = cast("asyncio.Transport", transport)
         # A device that has no keep-alive of its own, and vanishes, would hold its connection for ever.
@@ -49,10 +54,12 @@ class SocketReader(PassingProtocol):
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self._above.connection_made(transport)
 
+    @override
     def data_received(self, data: bytes) -> None:
         self._above.data_received(data)
         self._on_input(len(data))
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         # A write to a client that has closed fails, and the transport then reads no more. But the kernel may still have
         # the client's last packets, and the socket stays open until this call returns.
@@ -67,10 +74,12 @@ class SocketReader(PassingProtocol):
 class StreamLayer(PassingProtocol, asyncio.Transport):
     """The base of a layer that encodes the stream. It is the transport of the protocol above it."""
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._below = cast("asyncio.Transport", transport)
         self._above.connection_made(self)
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         # Without this cycle, the layer's buffers are freed at once, and not by a later garbage collection.
@@ -81,20 +90,26 @@ class StreamLayer(PassingProtocol, asyncio.Transport):
             with contextlib.suppress(RuntimeError):  # uvloop raises this between a reset and `connection_lost`
                 self._below.write(data)
 
+    @override
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return self._below.get_extra_info(name, default)
 
+    @override
     def pause_reading(self) -> None:
         self._below.pause_reading()
 
+    @override
     def resume_reading(self) -> None:
         self._below.resume_reading()
 
+    @override
     def is_closing(self) -> bool:
         return self._below.is_closing()
 
+    @override
     def close(self) -> None:
         self._below.close()
 
+    @override
     def abort(self) -> None:
         self._below.abort()

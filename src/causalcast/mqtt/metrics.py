@@ -1,7 +1,7 @@
 """Prometheus metrics of the MQTT broker. Needs the extra `metrics`."""
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, override
 
 from prometheus_client import Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -26,6 +26,7 @@ class MqttCollector(Collector):
     def __init__(self, server: MqttServer) -> None:
         self._server = server
 
+    @override
     def collect(self) -> Iterator[Metric]:
         """Yield one family for each metric."""
         broker = self._server.broker

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.mqtt.layers import StreamLayer
 
@@ -31,6 +31,7 @@ class TlsLayer(StreamLayer):
         self._has_input_ended = False
         self._has_output_ended = False
 
+    @override
     def data_received(self, data: bytes) -> None:
         if self._has_input_ended or self._has_output_ended:
             return
@@ -62,6 +63,7 @@ class TlsLayer(StreamLayer):
             return
         self._has_input_ended = True
 
+    @override
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._has_output_ended:
             return
@@ -83,17 +85,21 @@ class TlsLayer(StreamLayer):
                 self._tls.unwrap()
             self._send(self._outgoing.read())
 
+    @override
     def can_write_eof(self) -> bool:
         return self._below.can_write_eof()
 
+    @override
     def write_eof(self) -> None:
         self._end_output()
         self._below.write_eof()
 
+    @override
     def close(self) -> None:
         self._end_output()
         super().close()
 
+    @override
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """`common_name` is that of the client's verified certificate, which may be empty, or `None` without one."""
         return self._common_name if name == "common_name" else super().get_extra_info(name, default)

@@ -25,7 +25,7 @@ it wants reported, messages arrive in order while the link lasts, and `link_down
 import functools
 from collections.abc import Hashable, MutableSequence, Sequence
 from types import UnionType
-from typing import Any, Final, Literal, NamedTuple, Protocol, get_args, get_origin
+from typing import Any, Final, Literal, NamedTuple, Protocol, get_args, get_origin, override
 
 import msgspec
 
@@ -93,6 +93,7 @@ class BroadcastMessage(WireMessage, frozen=True, array_like=True, gc=False):
     origin: str
     """The member that broadcast the message. With direct dissemination it is also the sender on the link."""
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         """Return the messages in this frame. A class with a payload overrides this.
 

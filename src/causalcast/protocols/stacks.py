@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, cast
+from typing import Any, Final, Literal, cast, override
 
 import msgspec
 
@@ -291,9 +291,11 @@ class StackProcess(BaseProcess):
         return unstable + topics.unstable if topics is not None and topics.processes else unstable
 
     @property
+    @override
     def standing(self) -> frozenset[str]:
         return self.membership.standing | self.dissemination.standing
 
+    @override
     def tables(self) -> dict[str, int]:
         sizes: dict[str, int] = {}
         for part in (self.membership, self.dissemination, self.ordering, self._topics):
@@ -302,24 +304,31 @@ class StackProcess(BaseProcess):
                 sizes[name] = sizes.get(name, 0) + size
         return sizes
 
+    @override
     def join(self, contact: ProcessId) -> None:
         self.membership.join(contact)
 
+    @override
     def leave(self) -> None:
         self.membership.leave()
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         self.membership.suspect(peer)
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         self.membership.trust(peer)
 
+    @override
     def link_down(self, peer: ProcessId) -> None:
         self.membership.link_down(peer)
 
+    @override
     def subscribe(self, topic: str) -> None:
         self._the_topics(topic).subscribe(topic)
 
+    @override
     def unsubscribe(self, topic: str) -> None:
         if self._topics is None:
             super().unsubscribe(topic)
@@ -331,6 +340,7 @@ class StackProcess(BaseProcess):
             raise UnsupportedByStackError(f"this stack has no topics, so there is no {topic!r}")
         return self._topics
 
+    @override
     def snapshot(self) -> bytes:
         if not hasattr(self.ordering, "snapshot"):
             return super().snapshot()
@@ -360,16 +370,19 @@ class RelayingProcess(StackProcess):
         super().__init__(membership, dissemination, ordering)
         self.dissemination.stable_count = getattr(ordering, "stable_count", None)
 
+    @override
     def carry(self, topics: TopicProcesses) -> None:
         super().carry(topics)
         topics.suspected = self.dissemination.suspected
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         self.dissemination.suspected.add(peer)
         self.dissemination.offer(peer)
         for process in () if self._topics is None else self._topics.processes.values():
             process.suspect(peer)
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         self.dissemination.suspected.discard(peer)
         for process in () if self._topics is None else self._topics.processes.values():
@@ -383,12 +396,15 @@ class LabellingProcess(StackProcess):
 
     ordering: LabellingOrdering
 
+    @override
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         return self.ordering.broadcast(payload, topic)
 
+    @override
     def subscribe(self, topic: str) -> None:
         self.ordering.subscribe(topic)
 
+    @override
     def unsubscribe(self, topic: str) -> None:
         self.ordering.unsubscribe(topic)
 

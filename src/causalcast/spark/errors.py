@@ -1,5 +1,7 @@
 """What can stop a job on Spark. `causalcast.audit` exports these errors, and has given their base its name."""
 
+from typing import override
+
 
 class AuditError(Exception):
     """Base of the errors of Spark and of the audit; `exit_code` is what the command line ends with."""
@@ -8,6 +10,7 @@ class AuditError(Exception):
     offer = ""
     """The text of a mapping file that may resolve the error. It is printed below the message."""
 
+    @override
     def __str__(self) -> str:
         return f"{super().__str__()}\n\n{self.offer}" if self.offer else super().__str__()
 

@@ -7,7 +7,7 @@ no restart.
 import logging
 import ssl
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from causalcast.support.secret_files import SecretError, Watch
 
@@ -29,6 +29,7 @@ class _RenewingContext(ssl.SSLContext):
         self._current = _context(*self._files)
         self.verify_mode = self._current.verify_mode
 
+    @override
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         if self._watch.changed():
             try:

@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 import webencodings
 
@@ -29,6 +29,7 @@ class UndecodableError(CausalcastError, ValueError):
         super().__init__(file, line)
         self.line = line
 
+    @override
     def __str__(self) -> str:
         return f"{self.args[0]}:{self.line}: {NOT_UTF8}"
 

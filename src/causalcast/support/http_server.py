@@ -10,7 +10,7 @@ import io
 import socket
 import threading
 from socketserver import TCPServer, ThreadingMixIn
-from typing import Any, Final
+from typing import Any, Final, override
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import WSGIApplication
 
@@ -50,6 +50,7 @@ class BoundedHttpServer(ThreadingMixIn, WSGIServer):
         self.shutdown()
         self.server_close()
 
+    @override
     def server_bind(self) -> None:
         """Bind without the base class's reverse look-up, which waits for a dead name server."""
         if self._is_dual_stack:
@@ -58,6 +59,7 @@ class BoundedHttpServer(ThreadingMixIn, WSGIServer):
         self.server_name, self.server_port = self.socket.getsockname()[:2]
         self.setup_environ()
 
+    @override
     def verify_request(self, request: Any, client_address: Any) -> bool:
         """Accept a connection, in place of the oldest idle one if there are too many."""
         self.idle[request] = None
@@ -72,6 +74,7 @@ class _BoundedHandler(WSGIRequestHandler):
     server: BoundedHttpServer
     timeout = SILENCE_S
 
+    @override
     def handle(self) -> None:
         with contextlib.suppress(OSError):  # the client has gone, or is silent
             head = self._read_head()
@@ -102,5 +105,6 @@ class _BoundedHandler(WSGIRequestHandler):
             self.rfile.close()
         return head
 
+    @override
     def log_message(self, format: str, *args: Any) -> None:
         """Requests are not logged."""

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, override
 
 import redis
 from redis._parsers import _RESP2Parser
@@ -70,10 +70,12 @@ class _Received(asyncio.Protocol):
         self.has_ended = False
         self.changed = asyncio.Event()
 
+    @override
     def data_received(self, data: bytes) -> None:
         self.data += data
         self.changed.set()
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self.has_ended = True
         self.changed.set()
@@ -83,6 +85,7 @@ def connect(host: str, port: int, run: Run, options: dict[str, Any]) -> redis.Re
     """Return a client that repeats no command, unless `options` has a `retry`. `run` is `Cluster.run`."""
 
     class ClusterConnection(redis.Connection):
+        @override
         def _connect(self) -> Any:
             return _Socket(host, port, run, self.socket_timeout)
 

@@ -6,7 +6,7 @@ import os
 from abc import ABC, abstractmethod
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Protocol, Self
+from typing import Any, Final, Protocol, Self, override
 
 import msgspec
 
@@ -115,6 +115,7 @@ class JsonLinesWriter(_FileWriter):
             self._file.close()
             raise TraceWriteError(self.path, error) from error
 
+    @override
     def close(self) -> None:
         if not self._file.closed:
             self.flush()
@@ -165,6 +166,7 @@ class ParquetWriter(_FileWriter):
             self._abandon()
             raise TraceWriteError(self.path, error) from error
 
+    @override
     def close(self) -> None:
         if self._file is None:
             return

@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 from collections import deque
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, override
 
 SEGMENT_BYTES: Final = 16 * 1024
 """What one connection sends in its turn."""
@@ -80,9 +80,11 @@ class InSeries(Bottleneck):
         self._first = first
         self._second = second
 
+    @override
     def put(self, receiver: FarEnd, data: bytes) -> None:
         self._first.put(_Hop(self._second, receiver), data)
 
+    @override
     def wake(self) -> None:
         self._first.wake()
         self._second.wake()

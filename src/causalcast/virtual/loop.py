@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.virtual.network import VirtualNetwork
 from causalcast.virtual.process import CURRENT, VirtualProcess
@@ -53,6 +53,7 @@ class VirtualTask(asyncio.Task[Any]):
         self.number = next(loop.serial_numbers)
         super().__init__(coroutine, loop=loop, **named)
 
+    @override
     def __hash__(self) -> int:
         return self.number
 
@@ -81,6 +82,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._woken = threading.Event()
         self.set_task_factory(VirtualTask)  # type: ignore[arg-type]
 
+    @override
     def time(self) -> float:
         return self._now
 
@@ -144,6 +146,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             is_running = False
         return task.result()
 
+    @override
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> asyncio.TimerHandle:  # type: ignore[override]
         timer = asyncio.TimerHandle(when, callback, args, self, context)
         heapq.heappush(self._timers, (when, next(self.serial_numbers), timer))
@@ -187,6 +190,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     # ------------------------------------------------------------------ threads
 
+    @override
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:  # type: ignore[override]
         self._require_running()
         done = self.create_future()
@@ -211,19 +215,23 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     # ------------------------------------------------------------------ sockets
 
+    @override
     async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         self._require_running()
         return self.network.listen(host, port, protocol_factory)
 
+    @override
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> Any:
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (each, port)) for each in self.network.addresses_of(host)]
 
+    @override
     async def sock_connect(self, sock: Any, address: Any) -> None:
         if not isinstance(sock, VirtualSocket):
             raise OSError(f"{address} cannot be reached from Cluster.run, which has no sockets; use a stand-in for it")
         await self.network.reach(address[0])
         sock.address = address
 
+    @override
     async def create_connection(
         self, protocol_factory: Any, host: Any = None, port: Any = None, *, sock: Any = None, **_: Any
     ) -> Any:

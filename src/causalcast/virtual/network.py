@@ -8,7 +8,7 @@ import random
 import socket
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.runtime.transport.resolver import Answer, NameTable
 from causalcast.support.waiting import poll_until
@@ -128,9 +128,11 @@ class Wire(asyncio.Transport):
 
     # ------------------------------------------------------------------ asyncio.Transport
 
+    @override
     def set_protocol(self, protocol: Any) -> None:
         self._protocol = protocol
 
+    @override
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if not data or self._closing:
             return
@@ -139,36 +141,45 @@ class Wire(asyncio.Transport):
             self._writing = False
             self._protocol.pause_writing()
 
+    @override
     def close(self) -> None:
         if not self._closing:
             self._end(None)
             self.other._put(b"")
 
+    @override
     def abort(self) -> None:
         self.close()
 
+    @override
     def can_write_eof(self) -> bool:
         return False
 
+    @override
     def is_closing(self) -> bool:
         return self._closing
 
+    @override
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._high_water = HIGH_WATER_BYTES if high is None else high
 
+    @override
     def get_write_buffer_size(self) -> int:
         bottleneck = self.other._bottleneck
         taken = self._network.socket_bytes if bottleneck is None else bottleneck.buffer_bytes
         return max(self.other._coming_bytes - taken, 0)
 
+    @override
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "kernel_queue_bytes":
             return self.other._coming_bytes - self.get_write_buffer_size()
         return super().get_extra_info(name, default)
 
+    @override
     def pause_reading(self) -> None:
         self._reading = False
 
+    @override
     def resume_reading(self) -> None:
         self._reading = True
         self.plan()
@@ -298,9 +309,11 @@ class VirtualNameTable(NameTable):
         super().__init__()
         self._network = network
 
+    @override
     def ask(self, host: str, on_answer: Callable[[Answer], object]) -> None:
         self._network.look_up(host, on_answer)
 
+    @override
     def can_listen_on(self, host: str) -> bool:
         """A simulated machine's name is its address."""
         return True

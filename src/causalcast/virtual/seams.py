@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 # A host that was imported only at a member's start would keep the real clock.
 import causalcast.runtime.hosts.fixed.host
@@ -68,6 +68,7 @@ class _StandIn:
 class _SqliteConnection(sqlite3.Connection):
     """A connection that does not wait for the real disk, and whose writes fail while the simulated one is full."""
 
+    @override
     def execute(self, statement: str, parameters: Any = (), /) -> sqlite3.Cursor:
         if statement.startswith("PRAGMA synchronous"):
             statement = "PRAGMA synchronous = OFF"

@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from typing import override
 
 from causalcast.runtime.journal.disk import OnEnd, steps_of
 from causalcast.support.waiting import SLOW_POLL_S
@@ -46,6 +47,7 @@ class _Job(Future[None]):
         self.steps = steps
         self._worker = worker
 
+    @override
     def result(self, timeout: float | None = None) -> None:
         while not self.done():
             self._worker.step()

@@ -5,7 +5,7 @@ But the application has sent no announcement, and the others also notice the end
 The exception is a withdrawal that names an heir: the jobs under way are lost without it, so the bus waits for it.
 """
 
-from typing import Final
+from typing import Final, override
 
 from causalcast.runtime.bus.closing import ClosingRules
 from causalcast.runtime.bus.workers import WorkerBus
@@ -20,11 +20,13 @@ class AnnouncingBus(WorkerBus):
 
     _closing_rules = ClosingRules(quiet_keys=frozenset({ANNOUNCEMENTS}))
 
+    @override
     def _reset_state(self) -> None:
         super()._reset_state()
         # A gap ends the clients' connections. The next beat replaces a lost announcement, so that is no reason for one.
         self._table.keys_without_gaps = frozenset({ANNOUNCEMENTS})
 
+    @override
     async def publish(self, topic: str, payload: bytes) -> None:
         """See `Bus.publish`. An announcement gives `flush` and `close` nothing to wait for, unless it names an heir."""
         is_dispensable = topic == ANNOUNCEMENTS and not names_an_heir(payload) and self._closing.is_all_acknowledged

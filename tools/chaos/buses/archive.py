@@ -1,7 +1,7 @@
 """The program of a member that has a journal. It is no bus, publishes nothing, and reads what the buses publish."""
 
 import asyncio
-from typing import Any, Final
+from typing import Any, Final, override
 
 import causalcast
 from causalcast import protocols
@@ -16,6 +16,7 @@ SLOW_MESSAGE_S: Final = 0.05
 class Archive(Process):
     """A process with one group. It exits when the group ends, and its supervisor starts it again."""
 
+    @override
     def _open(self, options: dict[str, Any]) -> Any:
         assert self._member.disk is not None
         plain_name = protocols.stack(self._record.plan.stack).plain_name
@@ -28,6 +29,7 @@ class Archive(Process):
     def _redelivers(self) -> bool:
         return any(fault.kind == "slow-archive" and fault.count for fault in self._record.plan.faults)
 
+    @override
     async def serve(self) -> None:
         stack = protocols.stack(self._record.plan.stack)
         topics = {stack.plain_topic(topic): topic for topic in READ_TOPICS}
@@ -55,15 +57,19 @@ class Archive(Process):
             if self._member.slowdowns and isinstance(event, causalcast.Delivered):
                 await asyncio.sleep(SLOW_MESSAGE_S)
 
+    @override
     async def publish(self, topic: str, key: str = "") -> None:
         """Do nothing."""
 
+    @override
     async def flush(self) -> None:
         """Do nothing."""
 
+    @override
     def look_for_rejoins(self) -> None:
         """Do nothing, since a group does not join again by itself."""
 
+    @override
     async def close(self) -> str:
         for task in self._tasks:
             task.cancel()

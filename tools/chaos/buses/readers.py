@@ -7,7 +7,7 @@ that comes after its effects. A wrong clock by itself excuses nothing, and neith
 from dataclasses import dataclass
 from functools import reduce
 from operator import or_
-from typing import Final
+from typing import Final, override
 
 from chaos.buses.fence_limits import FenceLimits
 from chaos.buses.reach import MEETING_S, SETTLING_S, Reach
@@ -35,6 +35,7 @@ class Reader:
     announced: int = 0
     """What was published before its last gap."""
 
+    @override
     def __str__(self) -> str:
         return f"a reader of {' and '.join(self.topics)} at {self.life.label}"
 

@@ -12,7 +12,7 @@ import traceback
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, cast, override
 
 from causalcast.testing import Cluster
 from causalcast.virtual.process import CURRENT
@@ -49,6 +49,7 @@ class _Log(logging.Handler):
         self.lines: list[tuple[float, str]] = []
         self._world = world
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         for process in self._world.processes:
             if process.process is CURRENT.get():

@@ -7,7 +7,7 @@ members send in turn at fixed times instead, so that the number of a turn names 
 import asyncio
 import itertools
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from msgspec.structs import replace
 
@@ -31,6 +31,7 @@ class _InTurn(Workload):
         self._sent: dict[str, tuple[int, str, set[str]]] = {}
         """By turn, the bit of its message, the message in words, and the members that were settled with its sender."""
 
+    @override
     async def run(self) -> None:
         world = self._world
         turn_s = max(world.plan.seconds / TURNS, SHORTEST_TURN_S)

@@ -14,7 +14,7 @@ import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 from unittest.mock import patch
 
 import causalcast
@@ -56,6 +56,7 @@ class Project(logging.Handler):
         self.got = defaultdict[str, list[str]](list)
         self.costs: dict[str, float] = {}
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         """Keep a warning."""
         self.warnings.append(record.getMessage())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 from causalcast import Delivered
 from chaos.groups.evictions import EvictionReasons
@@ -65,6 +65,7 @@ class FleetWorld(World):
             for place, name in enumerate(chance.sample(names, len(names))):
                 self.rooms.setdefault(name, []).append(f"room-{turn}-{place // ROOM_SIZE}")
 
+    @override
     def options(self, member: Member, *, is_replaced: bool) -> dict[str, Any]:
         name = member.name
         system = self.plan.system
@@ -85,6 +86,7 @@ class FleetMember(Member):
 
     _world: FleetWorld
 
+    @override
     def _enter(self, run: Run, group: Group) -> Life:
         life = super()._enter(run, group)
         for topic in self._world.rooms.get(self.name, ()):
@@ -92,6 +94,7 @@ class FleetMember(Member):
                 self.subscribe(topic)
         return life
 
+    @override
     def took(self, run: Run, life: Life, event: Event) -> None:
         super().took(run, life, event)
         world = self._world
@@ -101,6 +104,7 @@ class FleetMember(Member):
             if world.table.setdefault(message.id, message.payload) != message.payload:
                 world.oracle.fail("table", f"{life.identity} discards a new message, since its table has {message.id}")
 
+    @override
     def _evicted(self, why: str) -> None:
         world = self._world
         world.oracle.counts["evictions"] += 1
@@ -111,6 +115,7 @@ class FleetMember(Member):
 
 
 class _NoReasons(EvictionReasons):
+    @override
     def look(self) -> None:
         """Skip the search for excuses, which is cubic in the members. `FleetMember` asks for none."""
 
@@ -120,6 +125,7 @@ class _NoGaps(GapReasons):
         super().__init__(world.plan, world.oracle, world.loop.time)
         self._world = world
 
+    @override
     def judge(self, life: Life, missed: int) -> None:
         if missed and life.name not in self._world.may_miss:
             self._oracle.fail("gap", f"{life.identity} has missed {self._oracle.describe(missed)}")

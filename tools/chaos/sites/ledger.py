@@ -27,7 +27,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, override
 
 from chaos.sites import keys
 from chaos.sites.plan import CHANGING, SINGLE, VOTED, Plan
@@ -91,6 +91,7 @@ class Write:
     sightings: dict[str, Sighting] = field(default_factory=dict)
     """By site, the first one on the site's present disk."""
 
+    @override
     def __repr__(self) -> str:
         return f"{self.marker} in {self.key} ({self.outcome} at {self.site}, {self.began:.2f} s)"
 

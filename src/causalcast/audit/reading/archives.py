@@ -17,7 +17,7 @@ import zipfile
 import zlib
 from collections.abc import Callable, Iterator
 from compression import zstd
-from typing import IO, Any, Final, NamedTuple, cast
+from typing import IO, Any, Final, NamedTuple, cast, override
 
 import pyarrow as pa
 
@@ -123,6 +123,7 @@ class _StrictHeader(tarfile.TarInfo):
     """`tarfile` takes a cut or damaged header for the archive's end, which would leave out logs in silence."""
 
     @classmethod
+    @override
     def fromtarfile(cls, archive: tarfile.TarFile) -> _StrictHeader:
         try:
             return super().fromtarfile(archive)

@@ -7,7 +7,7 @@ import contextlib
 import io
 import tempfile
 from collections.abc import Iterator
-from typing import IO, Any
+from typing import IO, Any, override
 
 from py4j.protocol import Py4JJavaError  # type: ignore[import-untyped]
 from pyarrow import fs
@@ -114,16 +114,20 @@ class _Input(io.RawIOBase):
         self._stream = stream
         self._at = 0
 
+    @override
     def readable(self) -> bool:
         return True
 
+    @override
     def seekable(self) -> bool:
         return True
 
+    @override
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
         self._at = offset + (0, self._at, self._size)[whence]
         return self._at
 
+    @override
     def readinto(self, buffer: Any) -> int:
         if (wanted := min(len(buffer), self._size - self._at)) <= 0:
             return 0
@@ -136,6 +140,7 @@ class _Input(io.RawIOBase):
         self._at += size
         return size
 
+    @override
     def close(self) -> None:
         if not self.closed:
             super().close()

@@ -10,7 +10,7 @@ import io
 import json
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -22,6 +22,7 @@ _AS_IN_JSON: Final = "causalcast-json-escape"
 class _Results(io.FileIO):
     """Standard output that drops what nobody reads, so that a command runs on to its verdict and exit status."""
 
+    @override
     def write(self, data: Any) -> int:
         try:
             return super().write(data)
@@ -43,6 +44,7 @@ def _console(*, stderr: bool) -> Console:
     from rich.console import Console  # noqa: PLC0415 - `node` and `store` run without it
 
     class RaisingConsole(Console):
+        @override
         def on_broken_pipe(self) -> None:
             """Leave it to the command: rich would end the process with the exit status of a failed audit."""
             raise BrokenPipeError

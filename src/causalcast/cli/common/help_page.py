@@ -10,7 +10,7 @@ import shutil
 import textwrap
 from collections.abc import Iterable, Iterator
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, override
 
 from typer.core import TyperCommand, TyperGroup
 
@@ -32,11 +32,13 @@ _SHELL_PIECE: Final = re.compile(r"""(?:--[\w-]+ (?![-|&]))?(?:'[^']*'|"[^"]*"|\
 class CommandWithHelp(TyperCommand):
     """A command whose help has its options in groups, and whose flags for lists can be repeated."""
 
+    @override
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # `--help` acts before the arguments are converted, so the page could not ask the context for them.
         ctx.meta[_FIRST_ARGUMENT] = args[0] if args else ""
         return super().parse_args(ctx, accumulated(args, self.params))
 
+    @override
     def format_help(self, ctx: Any, formatter: Any) -> None:
         formatter.write("\n\n".join(self._blocks(ctx)))
 
@@ -71,6 +73,7 @@ class GroupWithHelp(TyperGroup):
         """Return, by the title of each group, the names of its sub-commands with a sentence on each."""
         return {"Commands": {name: (each.help or "").partition("\n\n")[0] for name, each in self.commands.items()}}
 
+    @override
     def format_help(self, ctx: Any, formatter: Any) -> None:
         blocks = [_usage(ctx, ["COMMAND [ARGUMENTS]"]), *_paragraphs(self.help or "")]
         groups = self.summaries()

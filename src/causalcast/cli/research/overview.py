@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Probe
@@ -24,16 +24,20 @@ class RunOverview(Probe):
         self._joined: set[ProcessId] = set()
         self._before_last_join = 0
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         self._has_topics |= bool(topic)
         self._sent_at[topic, tag.origin, tag.counter] = self._simulator.queue.now
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         self._copies += len(destinations) * len(message.carries(self._simulator.members))
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             tag = event.message.tag
@@ -44,6 +48,7 @@ class RunOverview(Probe):
             self._joined.add(process)
             self._before_last_join = self._simulator.counters.broadcasts
 
+    @override
     def result(self) -> dict[str, float | None]:
         """Return the figures, with `None` for one that this run does not have.
 

@@ -6,7 +6,7 @@ Handles know the document only as a `DocumentPort`. So the types depend on nothi
 import reprlib
 from collections.abc import Callable, Sized
 from contextlib import AbstractContextManager, suppress
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias, override
 
 from causalcast.datatypes.core.base import DataType
 from causalcast.model import CausalcastError, ProcessId
@@ -109,6 +109,7 @@ class Shared[State: DataType]:
         """The names from the top down to this value, as `Change` has them and `subscribe` takes them."""
         return names(self._path)
 
+    @override
     def __repr__(self) -> str:
         return described(self, self._state_size, "/".join(self.path))
 
@@ -116,23 +117,27 @@ class Shared[State: DataType]:
         """Return the number of entries, or 1 for a value without entries."""
         return len(self) if isinstance(self, Sized) else 1
 
+    @override
     def __str__(self) -> str:
         with suppress(CausalcastError, RuntimeError):  # a message about an eviction or a wrong thread may name it
             if self._path:
                 return str(self.value)
         return repr(self)
 
+    @override
     def __format__(self, specification: str) -> str:
         return format(self.value, specification) if specification else str(self)
 
     def __bool__(self) -> bool:
         return bool(self.value)
 
+    @override
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Shared):
             return bool(self.value == other) if self._path or isinstance(other, dict) else NotImplemented
         return bool(self.value == other.value) if self._path or other._path else self is other
 
+    @override
     def __hash__(self) -> int:
         return id(self)  # so a dict of handles finds each by its identity, whatever is written
 

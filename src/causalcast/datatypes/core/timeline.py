@@ -18,7 +18,7 @@ import base64
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Self, TypeAlias
+from typing import Self, TypeAlias, override
 
 import msgspec
 
@@ -143,6 +143,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     began: tuple[int, ...] = ()
     """`Timeline.began` of the origins in `counts`; 0 or nothing where it is unknown."""
 
+    @override
     def __str__(self) -> str:
         body = msgspec.msgpack.encode(self)
         return _TOKEN_PREFIX + base64.urlsafe_b64encode(body + zlib.crc32(body).to_bytes(4)).decode().rstrip("=")

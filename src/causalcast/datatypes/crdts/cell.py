@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import reduce
 from itertools import groupby, takewhile
 from operator import itemgetter
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Self, override
 
 import msgspec
 
@@ -135,6 +135,7 @@ class Cell(DataType):
             return PATCH, amount
         return amount
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         if type(operation) is int:
             self.add(operation, context)
@@ -146,6 +147,7 @@ class Cell(DataType):
             raise ValueError(f"unknown operation {operation!r:.40}")
 
     @staticmethod
+    @override
     def is_ordered_by_clock(operation: Any) -> bool:
         return isinstance(operation, tuple | list) and operation[0] == PATCH
 
@@ -199,11 +201,13 @@ class Cell(DataType):
         self.cached = value
         self.checkpoints = ()
 
+    @override
     def observed(self) -> Any:
         if not self.sums:
             return None
         return {series: (running.count, str(running.total)) for series, running in self.sums.items()}
 
+    @override
     def reset(self, observed: Any, context: Context) -> None:
         self._remove(observed, context)
         self.cached = _STALE
@@ -222,6 +226,7 @@ class Cell(DataType):
         sums = [running.last for running in self.sums.values() if running.live]
         return [timestamp for timestamp, _ in self.assigned + self.patches] + sums
 
+    @override
     def settle(self, horizon: int) -> bool:
         if self.assigned:
             # A reset may still come that has seen everything here but an unsettled assignment.
@@ -243,12 +248,15 @@ class Cell(DataType):
         self.base = None
         return True
 
+    @override
     def read(self) -> Any:
         return self.value
 
+    @override
     def exists(self) -> bool:
         return self.value is not None
 
+    @override
     def compact(self) -> bool:
         return len(self.patches) <= PACKED_ENTRIES
 
@@ -257,15 +265,18 @@ class Cell(DataType):
         sums = {series: msgspec.structs.replace(running) for series, running in self.sums.items()}
         return msgspec.structs.replace(self, assigned=self.assigned[:], sums=sums, patches=self.patches[:])
 
+    @override
     def saving(self, operation: Any) -> Any:
         sums = {series: msgspec.structs.replace(running) for series, running in self.sums.items()}
         return self.cached, self.assigned[:], sums, self.base, self.patches, len(self.patches)
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         self.cached, self.assigned, self.sums, self.base, self.patches, count = saved
         del self.patches[count:]  # a member's own operations only append to the list, or replace it
         self.checkpoints = ()
 
+    @override
     def dump(self) -> bytes:
         if not (self.assigned or self.sums or self.patches):
             return encode((_widened(self.value),))
@@ -276,6 +287,7 @@ class Cell(DataType):
         return encode((_widened(self.base), self.assigned, sums, self.patches))
 
     @classmethod
+    @override
     def load(cls, data: bytes) -> Self:
         stored = _decode(data)
         if not (stored.assigned or stored.sums or stored.patches):
@@ -354,6 +366,7 @@ class SharedCell(Shared[Cell]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> int | float | str | bytes | None:
         """The current value, or None."""
         value: int | float | str | bytes | None = self._state().value

@@ -1,7 +1,7 @@
 """A table of replicated values by key: the common part of maps and sorted sets."""
 
 from collections.abc import Iterable, Iterator
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Self, override
 
 import msgspec
 
@@ -96,9 +96,11 @@ class Container(DataType):
         if value is not None:
             (self.plain if settled else self.tagged)[key] = value
 
+    @override
     def observed(self) -> Any:
         return {key: observed for key in self.tagged if (observed := self.peek(key).observed())} or None
 
+    @override
     def reset(self, observed: Any, context: Context) -> None:
         for key in [*self.plain, *self.tagged]:
             self.reset_key(key, observed.get(key) if observed else None, context)
@@ -112,6 +114,7 @@ class Container(DataType):
                 return
         self.drop(key)
 
+    @override
     def settle(self, horizon: int) -> bool:
         for _ in self.settling(horizon):
             pass
@@ -148,9 +151,11 @@ class Container(DataType):
             self.tagged = dict(self.tagged)
             self.opened = set(self.opened)
 
+    @override
     def exists(self) -> bool:
         return bool(self.plain) or any(map(self.shows, self.tagged))
 
+    @override
     def compact(self) -> bool:
         for key in self.opened:
             value = self.tagged[key]
@@ -164,6 +169,7 @@ class Container(DataType):
         values = (*self.plain.values(), *self.tagged.values())
         return sum(len(value) if isinstance(value, bytes) else PACKED_BYTES for value in values) < PACKED_BYTES
 
+    @override
     def dump(self) -> bytes:
         return encode(
             [
@@ -173,6 +179,7 @@ class Container(DataType):
         )
 
     @classmethod
+    @override
     def load(cls, data: bytes) -> Self:
         tables: tuple[Any, Any] = _decode(data)
         return cls(*tables)

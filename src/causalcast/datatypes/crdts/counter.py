@@ -1,6 +1,6 @@
 """The counter with reset."""
 
-from typing import ClassVar, Self
+from typing import ClassVar, Self, override
 
 from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.core.values import checked_integer
@@ -25,6 +25,7 @@ class SharedCounter(Shared[Counter]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> int:
         """The exact sum, which may exceed 64 bits."""
         return self._state().value or 0

@@ -10,7 +10,7 @@ A read takes the windows that have ended off the counter.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, Never
+from typing import Any, Final, Never, override
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.shared import described
@@ -44,6 +44,7 @@ class ExpiringMap(Mapping[str, Any]):
         self._map = inner
         self._now = now
 
+    @override
     def __repr__(self) -> str:
         return described(self, self.__len__, self._map._path[-1][1:])
 
@@ -58,6 +59,7 @@ class ExpiringMap(Mapping[str, Any]):
         check_use(entries := {name: self._read(name) for name in self}, _ADVICE)
         return entries
 
+    @override
     def __getitem__(self, name: str) -> Any:
         if self.deadline(name) is None:
             raise KeyError(name)
@@ -70,12 +72,14 @@ class ExpiringMap(Mapping[str, Any]):
             "or replace it with set(name, value, seconds=...)"
         )
 
+    @override
     def __iter__(self) -> Iterator[str]:
         now = self._now()
         values = self._values
         live = (name for name, deadline in self._deadlines.range_by_score(now) if deadline > now)
         return iter(sorted(name for name in live if name in values))
 
+    @override
     def __len__(self) -> int:
         values = self._values
         return len(values) - sum(name in values for name, _ in self._deadlines.range_by_score(high=self._now()))
@@ -85,6 +89,7 @@ class ExpiringMap(Mapping[str, Any]):
             raise KeyError(name)
         self.discard(name)
 
+    @override
     def get(self, name: str, default: Any = None) -> Any:
         """Return a copy of the value of a name, or `default`."""
         if (value := super().get(name, default)) is not default:

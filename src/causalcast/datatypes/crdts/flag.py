@@ -1,6 +1,6 @@
 """Flags: sets of one possible element."""
 
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.datatypes.core.shared import Shared
 from causalcast.datatypes.crdts.sets import AddWinsSet, RemoveWinsSet
@@ -12,6 +12,7 @@ class EnableWinsFlag(AddWinsSet):
     code: ClassVar[str] = "e"
     title: ClassVar[str] = "enable-wins flag"
 
+    @override
     def read(self) -> bool:
         return self.exists()
 
@@ -22,6 +23,7 @@ class DisableWinsFlag(RemoveWinsSet):
     code: ClassVar[str] = "d"
     title: ClassVar[str] = "disable-wins flag"
 
+    @override
     def read(self) -> bool:
         return self.exists()
 
@@ -32,6 +34,7 @@ class SharedFlag(Shared[AddWinsSet]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> bool:
         """Whether the flag is on."""
         return self._state().exists()

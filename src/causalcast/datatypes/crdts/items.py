@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequen
 from dataclasses import dataclass, field
 from operator import itemgetter
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeGuard
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeGuard, override
 
 import msgspec
 
@@ -75,9 +75,11 @@ class _Deleted(DataType):
     def open(self, key: str) -> Self:
         return self
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         pass
 
+    @override
     def exists(self) -> bool:
         return False
 
@@ -99,6 +101,7 @@ class ItemSequence(Sequence):
 
     items: Items | None = None
 
+    @override
     def joined(self, contents: Iterable[Any]) -> list[Any]:
         return [
             self.peek(item.removeprefix(NESTED).decode()).read() if item.startswith(NESTED) else unpack(item)
@@ -137,6 +140,7 @@ class ItemSequence(Sequence):
         if not self._has(key):
             raise DeletedItemError(f"the item {key[1:]!r:.80} is not in its sequence; insert a new one")
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         if len(operation) != MOVE_LENGTH:
             Sequence.apply(self, operation, context)
@@ -156,11 +160,13 @@ class ItemSequence(Sequence):
             Sequence.apply(self, (operation[0], [content], *operation[2:5]), context)
             items.moved_to[item] = element
 
+    @override
     def skip(self, operation: Any, context: Context) -> None:
         if len(operation) == MOVE_LENGTH:
             self._items().owners[context.origin, operation[0]] = operation[5][0], operation[5][1]
         super().skip(operation, context)
 
+    @override
     def saving(self, operation: Any) -> Any:
         if len(operation) == MOVE_LENGTH:
             return self._contents([_span(self.element_of(operation[5]))])
@@ -176,6 +182,7 @@ class ItemSequence(Sequence):
                     values[key] = items.values.tagged.get(key) or items.values.plain[key]
         return self._contents(operation[0]), moved_to, values
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         if len(operation) == 1:
             contents, moved_to, values = saved
@@ -195,6 +202,7 @@ class ItemSequence(Sequence):
             if current != item:
                 items.moved_to[item] = current
 
+    @override
     def settle(self, horizon: int) -> bool:
         if (items := self.items) is None:
             return super().settle(horizon)
@@ -206,9 +214,11 @@ class ItemSequence(Sequence):
                     items.owners.pop(element, None)
         return super().settle(horizon) & items.values.settle(horizon)
 
+    @override
     def compact(self) -> bool:
         return (self.items is None or self.items.values.compact()) and super().compact()
 
+    @override
     def _dump_items(self) -> bytes:
         items = self.items
         is_empty = items is None or not (items.owners or items.values.plain or items.values.tagged)
@@ -216,15 +226,18 @@ class ItemSequence(Sequence):
             return b""
         return encode((items.values.dump(), items.moved_to, items.owners))
 
+    @override
     def _load_items(self, data: bytes) -> None:
         values, moved_to, owners = _decode(data)
         self.items = Items(_maps().Map.load(values), moved_to, owners)
 
+    @override
     def _seen(self, first_unseen: dict[str, int]) -> list[Span]:
         moved_to = {} if self.items is None else self.items.moved_to
         moved = [current for (by, number), current in moved_to.items() if number < first_unseen.get(by, number + 1)]
         return super()._seen(first_unseen) + list(map(_span, moved))
 
+    @override
     def _delete(self, spans: list[Span], epoch: int) -> None:
         self._bury(spans, epoch)
         if (items := self.items) is not None:
@@ -281,6 +294,7 @@ class SharedSequence(SharedElements):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> list[Any]:
         """A copy of the list."""
         items: list[Any] = self._state().read()
@@ -302,6 +316,7 @@ class SharedSequence(SharedElements):
             for each, item in zip(indices, items, strict=True):
                 self[each] = item
 
+    @override
     def __delitem__(self, index: int | slice) -> None:
         if _has_step(index):
             with self._document.batch():

@@ -6,7 +6,7 @@ type's writes would be dropped silently, and a stored value would depend on when
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, Self, override
 
 from causalcast.datatypes.core.base import DataType
 from causalcast.datatypes.core.copies import check_use
@@ -48,9 +48,11 @@ class Map(Container):
     name_index: NameIndex | None = None
     """Only a cache. Whoever changes the tables without `open` must call `forget_caches`."""
 
+    @override
     def kind(self, key: str) -> type[DataType]:
         return TYPES[key[0]]
 
+    @override
     def open(self, key: str) -> Any:
         if self.codes is not None and key[0] not in self.codes:
             self.codes = "".join(filter((self.codes + key[0]).__contains__, TYPES))
@@ -109,6 +111,7 @@ class Map(Container):
             return True
         return not any(part.has_state(code + key[1:]) for code in part.codes or TYPES if code != key[0])
 
+    @override
     def put(self, key: str, value: DataType | bytes | None, *, settled: bool) -> None:
         self.open(key)  # for `codes`
         super().put(key, value, settled=settled)
@@ -120,6 +123,7 @@ class Map(Container):
             value = value.tagged[key] if key in value.opened else value.open(key)
         return value
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         self.reset_key(operation[0], operation[1], context)
 
@@ -159,6 +163,7 @@ class Map(Container):
         """Return the names that show a value, sorted."""
         return sorted({key[1:] for key in self.shown()})
 
+    @override
     def read(self) -> dict[str, Any]:
         return {name: self.peek(key).read() for name in self.names() if (key := self.shown_key(name))}
 
@@ -219,6 +224,7 @@ class SharedMap(Shared[Map]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> dict[str, Any]:
         """A copy of all values as plain data, sorted by name."""
         check_use(values := self._state().read(), _ADVICE)
@@ -233,6 +239,7 @@ class SharedMap(Shared[Map]):
     def __len__(self) -> int:
         return self._state().count()
 
+    @override
     def __bool__(self) -> bool:
         return self._state().exists()
 

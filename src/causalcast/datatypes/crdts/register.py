@@ -5,7 +5,7 @@ a batch is assigned again by a second message.
 """
 
 from bisect import insort
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 import msgspec
 
@@ -28,9 +28,11 @@ class Register(Cell):
     code: ClassVar[str] = "r"
     title: ClassVar[str] = "register"
 
+    @override
     def apply(self, operation: bytes, context: Context) -> None:
         self.assign(operation, None, context)
 
+    @override
     def read(self) -> Any:
         return None if self.value is None else unpack(self.value)
 
@@ -45,32 +47,40 @@ class MultiValueRegister(DataType):
     plain: list[bytes] = msgspec.field(default_factory=list)
     tagged: list[tuple[Timestamp, bytes]] = msgspec.field(default_factory=list)
 
+    @override
     def apply(self, operation: bytes, context: Context) -> None:
         self.reset(None, context)
         insort(self.tagged, (context.timestamp, operation))
 
+    @override
     def reset(self, observed: None, context: Context) -> None:
         self.plain = []
         self.tagged = [entry for entry in self.tagged if not context.saw(entry[0])]
 
+    @override
     def saving(self, operation: bytes) -> Any:
         return self.plain, self.tagged  # an assignment replaces both lists
 
+    @override
     def undo(self, operation: bytes, saved: Any, context: Context) -> None:
         self.plain, self.tagged = saved
 
+    @override
     def settle(self, horizon: int) -> bool:
         if self.tagged and all(epoch_of(timestamp) <= horizon for timestamp, _ in self.tagged):
             self.plain = [value for _, value in self.tagged]
             self.tagged = []
         return not self.tagged
 
+    @override
     def read(self) -> list[Any]:
         return [unpack(value) for value in self.plain or [value for _, value in self.tagged]]
 
+    @override
     def exists(self) -> bool:
         return bool(self.plain or self.tagged)
 
+    @override
     def compact(self) -> bool:
         return True
 
@@ -84,6 +94,7 @@ class SharedRegister(Shared[Register]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> Any:
         """A copy of the value, or None."""
         check_use(value := self._state().read(), _ADVICE)
@@ -115,6 +126,7 @@ class SharedMultiValueRegister(Shared[MultiValueRegister]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> list[Any]:
         """The concurrent values, the latest last."""
         check_use(value := self._state().read(), _ADVICE)

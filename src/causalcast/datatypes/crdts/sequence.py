@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
-from typing import Any, ClassVar, NamedTuple, Self, TypeAlias
+from typing import Any, ClassVar, NamedTuple, Self, TypeAlias, override
 
 import msgspec
 
@@ -159,6 +159,7 @@ class Sequence(DataType):
         chunk = self.chunk_of(element)
         return self.chunks.index(chunk) + element[1] - chunk.start if chunk and chunk.size else None
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         if len(operation) == 1:
             self._delete(operation[0], context.epoch)
@@ -230,6 +231,7 @@ class Sequence(DataType):
                 self._delete([other if context.timestamp < timestamp else span], last_concurrent_epoch(context))
         self.seeds.append((context.timestamp, span))
 
+    @override
     def skip(self, operation: Any, context: Context) -> None:
         if len(operation) > 1:
             self._insert_deleted(operation, context, MAX_EPOCH)
@@ -246,12 +248,15 @@ class Sequence(DataType):
         self.edits = edits
 
     @staticmethod
+    @override
     def is_ordered_by_clock(operation: Any) -> bool:
         return True
 
+    @override
     def saving(self, operation: Any) -> Any:
         return self._contents(operation[0]) if len(operation) == 1 else None
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         if len(operation) == 1:
             self._revive(saved, context.epoch)
@@ -292,6 +297,7 @@ class Sequence(DataType):
         if tombstones:
             self.tombstones[epoch] = tombstones
 
+    @override
     def reset(self, observed: None, context: Context) -> None:
         first_unseen = {}
         for author in self.inserts if context.missed else ():
@@ -361,6 +367,7 @@ class Sequence(DataType):
 
     _delete = _bury
 
+    @override
     def settle(self, horizon: int) -> bool:
         self.trails = {}
         self.seeds = [seed for seed in self.seeds if epoch_of(seed[0]) > horizon]
@@ -370,15 +377,19 @@ class Sequence(DataType):
         self.inserts = {author: inserts for author, inserts in self.inserts.items() if not inserts.settle(horizon)}
         return not (self.inserts or self.tombstones)
 
+    @override
     def read(self) -> Any:
         return self.joined([chunk.content for chunk in self.chunks if chunk.size])
 
+    @override
     def exists(self) -> bool:
         return self.chunks.size > 0
 
+    @override
     def compact(self) -> bool:
         return self.chunks.size <= PAGE and not any(islice(self.chunks, PACKED_ENTRIES, None))
 
+    @override
     def dump(self) -> bytes:
         chunks = []
         chunk = self.chunks.head.next
@@ -396,6 +407,7 @@ class Sequence(DataType):
         raise NotImplementedError
 
     @classmethod
+    @override
     def load(cls, data: bytes) -> Self:
         stored = _decode(data)
         sequence = cls(inserts={author: Inserts(each) for author, each in stored.inserts.items()}, seeds=stored.seeds)
@@ -468,6 +480,7 @@ class Text(Sequence):
     code: ClassVar[str] = "t"
     title: ClassVar[str] = "text"
 
+    @override
     def joined(self, contents: Iterable[Any]) -> str:
         return "".join(contents)
 
@@ -502,6 +515,7 @@ class SharedElements(Shared[Sequence]):
     def __len__(self) -> int:
         return self._state().chunks.size
 
+    @override
     def __bool__(self) -> bool:
         return self._state().chunks.size > 0
 

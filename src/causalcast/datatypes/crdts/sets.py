@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, MutableSet, Set
 from datetime import date
 from itertools import chain
-from typing import Any, ClassVar, Self, TypeAlias
+from typing import Any, ClassVar, Self, TypeAlias, override
 from uuid import UUID
 
 import msgspec
@@ -38,6 +38,7 @@ class AddWinsSet(DataType):
     def __len__(self) -> int:
         return len(self.plain) + len(self.added)
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         is_add, element = operation
         if type(element) is list:
@@ -45,23 +46,28 @@ class AddWinsSet(DataType):
         self.plain.discard(element)
         _supersede(self.added, element, context, is_add)
 
+    @override
     def reset(self, observed: None, context: Context) -> None:
         self.plain = set()
         for element in list(self.added):
             _supersede(self.added, element, context, False)
 
+    @override
     def saving(self, operation: Any) -> Any:
         return operation[1] in self.plain, self.added.get(operation[1])
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         if saved[0]:
             self.plain.add(operation[1])
         _put(self.added, operation[1], saved[1])
 
+    @override
     def settle(self, horizon: int) -> bool:
         self._make_plain(_settled(self.added, horizon))
         return not self.added
 
+    @override
     def read(self) -> Any:
         elements = self.elements()
         return set(map(plain_element, elements)) if tuple in map(type, elements) else elements
@@ -82,9 +88,11 @@ class AddWinsSet(DataType):
             self.added[element] = timestamps
         return next((element for element in reversed(self.added) if element in self), None)
 
+    @override
     def exists(self) -> bool:
         return len(self) > 0
 
+    @override
     def compact(self) -> bool:
         if is_sparse(self.plain):
             self.plain = set(self.plain)
@@ -116,12 +124,15 @@ class RemoveWinsSet(AddWinsSet):
     removed: Timestamps = msgspec.field(default_factory=dict)
     """The elements with unsettled removals that no later operation has seen. They are not in the set."""
 
+    @override
     def __contains__(self, element: object) -> bool:
         return super().__contains__(element) and element not in self.removed
 
+    @override
     def __len__(self) -> int:
         return super().__len__() - len(self.added.keys() & self.removed.keys())
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         is_add, element = operation
         if type(element) is list:
@@ -130,18 +141,22 @@ class RemoveWinsSet(AddWinsSet):
         _supersede(self.added, element, context, is_add)
         _supersede(self.removed, element, context, not is_add)
 
+    @override
     def reset(self, observed: None, context: Context) -> None:
         super().reset(observed, context)
         for element in list(self.removed):
             _supersede(self.removed, element, context, False)
 
+    @override
     def saving(self, operation: Any) -> Any:
         return operation[1] in self.plain, self.added.get(operation[1]), self.removed.get(operation[1])
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         super().undo(operation, saved, context)
         _put(self.removed, operation[1], saved[2])
 
+    @override
     def settle(self, horizon: int) -> bool:
         # An add and the concurrent removal that hides it must go together.
         adds = _settled(self.added, horizon)
@@ -151,12 +166,15 @@ class RemoveWinsSet(AddWinsSet):
         self.removed = _without(self.removed, gone)
         return not (self.added or self.removed)
 
+    @override
     def elements(self) -> set[Any]:
         return super().elements().difference(self.removed)
 
+    @override
     def exists(self) -> bool:
         return bool(self.plain) or any(element not in self.removed for element in self.added)
 
+    @override
     def compact(self) -> bool:
         return super().compact() and len(self.removed) <= PACKED_ENTRIES
 
@@ -167,17 +185,20 @@ class SharedGrowOnlySet(Shared[AddWinsSet], Set[Any]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> set[Any]:
         """A copy of the elements."""
         elements: set[Any] = self._state().read()
         check_use(elements, "call that method on the handle, without .value")
         return elements
 
+    @override
     def __contains__(self, element: object) -> bool:
         if isinstance(element, UUID) or type(element) is date:
             element = checked_element(element)
         return element in self._state()
 
+    @override
     def __bool__(self) -> bool:
         return self._state().exists()
 
@@ -186,12 +207,15 @@ class SharedGrowOnlySet(Shared[AddWinsSet], Set[Any]):
         return self
 
     @classmethod
+    @override
     def _from_iterable(cls, elements: Iterable[Any]) -> set[Any]:
         return set(elements)
 
+    @override
     def __len__(self) -> int:
         return len(self._state())
 
+    @override
     def __iter__(self) -> Iterator[Any]:
         return iter(self.value)
 
@@ -243,15 +267,18 @@ class SharedSet(SharedGrowOnlySet, MutableSet[Any]):
 
     __slots__ = ()
 
-    def __isub__(self, elements: Iterable[Element]) -> Self:  # type: ignore[misc]
+    @override
+    def __isub__(self, elements: Iterable[Element]) -> Self:
         self.difference_update(elements)
         return self
 
-    def __iand__(self, elements: Iterable[Element]) -> Self:  # type: ignore[misc]
+    @override
+    def __iand__(self, elements: Iterable[Element]) -> Self:
         self.intersection_update(elements)
         return self
 
-    def __ixor__(self, elements: Set[Any]) -> Self:  # type: ignore[misc]
+    @override
+    def __ixor__(self, elements: Set[Any]) -> Self:
         self.symmetric_difference_update(elements)
         return self
 
@@ -273,16 +300,19 @@ class SharedSet(SharedGrowOnlySet, MutableSet[Any]):
             for element in elements:
                 self._write(element not in self, checked_element(element))
 
+    @override
     def discard(self, element: Element) -> None:
         """Remove an element, whether or not it is there."""
         self._write(False, checked_element(element))
 
+    @override
     def remove(self, element: Element) -> None:
         """Remove an element. Raises `KeyError` if it is not there."""
         if checked_element(element) not in self._state():
             raise KeyError(element)
         self.discard(element)
 
+    @override
     def pop(self) -> Any:
         """Remove any element, and return it. Raises `KeyError` if there is none."""
         if (element := self._state().any_element()) is None:
@@ -290,6 +320,7 @@ class SharedSet(SharedGrowOnlySet, MutableSet[Any]):
         self._write(False, element)
         return plain_element(element)
 
+    @override
     def clear(self) -> None:
         """Remove all elements that are here, as `discard` does. A concurrent add of another element stays."""
         state = self._state()

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 import msgspec
 from sortedcontainers import SortedList
@@ -29,9 +29,11 @@ class ScoredSet(Container):
     moved: set[str] = msgspec.field(default_factory=set)
     """The members taken out of `index` until the next query, so that applying never has to compute a score."""
 
+    @override
     def kind(self, key: str) -> type[Cell]:
         return Cell
 
+    @override
     def apply(self, operation: Any, context: Context) -> None:
         member, is_removal, argument = operation
         self._unrank(member)
@@ -41,13 +43,16 @@ class ScoredSet(Container):
             self.open(member).apply(argument, context)
 
     @staticmethod
+    @override
     def is_ordered_by_clock(operation: Any) -> bool:
         _, is_removal, argument = operation
         return not is_removal and Cell.is_ordered_by_clock(argument)
 
+    @override
     def saving(self, operation: Any) -> Any:
         return self.peek(operation[0]).saving(None)
 
+    @override
     def undo(self, operation: Any, saved: Any, context: Context) -> None:
         self._unrank(operation[0])
         self.open(operation[0]).undo(None, saved, context)
@@ -61,6 +66,7 @@ class ScoredSet(Container):
                 self.index = None
                 self.moved = set()
 
+    @override
     def reset(self, observed: Any, context: Context) -> None:
         self.index = None
         self.moved = set()
@@ -76,6 +82,7 @@ class ScoredSet(Container):
                 self.index.add((score, member))
         return self.index
 
+    @override
     def read(self) -> list[tuple[str, float]]:
         return [(member, score) for score, member in self.ranking()]
 
@@ -86,11 +93,13 @@ class SharedSortedSet(Shared[ScoredSet]):
     __slots__ = ()
 
     @property
+    @override
     def value(self) -> list[tuple[str, float]]:
         """The pairs (member, score), lowest score first."""
         check_use(pairs := self._state().read(), "use add() and discard() of the handle")
         return pairs
 
+    @override
     def __bool__(self) -> bool:
         return self._state().exists()
 

@@ -2,7 +2,7 @@
 
 import operator
 from collections.abc import Iterable
-from typing import Any, Protocol, Self
+from typing import Any, Protocol, Self, override
 
 from causalcast.datatypes.core.errors import BatchError
 from causalcast.datatypes.core.shared import DocumentPort, Path
@@ -53,6 +53,7 @@ class SharedText(SharedElements):
     _utf16 = False
 
     @property
+    @override
     def value(self) -> str:
         """The text as a plain string."""
         text: str = self._state().read()
@@ -62,6 +63,7 @@ class SharedText(SharedElements):
         """Delete and insert in one batch. Concurrent replacements of one range are all kept."""
         self._replace(index, checked_text(text, "text"))
 
+    @override
     def __str__(self) -> str:
         return self.value
 
@@ -164,21 +166,27 @@ class SharedUtf16Text(SharedText):
     __slots__ = ()
     _utf16 = True
 
+    @override
     def __len__(self) -> int:
         return units(self.value)
 
+    @override
     def __getitem__(self, index: int | slice) -> Any:
         return self._plain()[self._points(index)]
 
+    @override
     def __setitem__(self, index: int | slice, text: str) -> None:
         self._plain()[self._points(index)] = text
 
+    @override
     def __delitem__(self, index: int | slice) -> None:
         del self._plain()[self._points(index)]
 
+    @override
     def insert(self, index: int, text: str) -> None:
         self._plain().insert(self._points(slice(checked_integer(index, "an index"), None)).start, text)
 
+    @override
     def locate(self, position: str) -> int | None:
         index = super().locate(position)
         return None if index is None else units(self.value[:index])

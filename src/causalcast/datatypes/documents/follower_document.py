@@ -16,7 +16,7 @@ the follower, the two also compare the clock of that origin's last write.
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from itertools import islice
-from typing import Any, Final, Literal, NamedTuple, NoReturn, cast
+from typing import Any, Final, Literal, NamedTuple, NoReturn, cast, override
 
 from msgspec.structs import asdict, replace
 
@@ -144,6 +144,7 @@ class FollowerDocument(Document):
             self._forget(message.forgotten)
         return True
 
+    @override
     def send_empty(self, note: bytes = b"", name: str = "") -> None:
         """Do nothing, since the members end the epochs."""
 
@@ -244,6 +245,7 @@ class FollowerDocument(Document):
             self._permitted = self._draft
             yield
 
+    @override
     def write(self, path: Path, operation: Any) -> None:
         state = self.read(path)
         portable = _portable(state, operation) if isinstance(state, Sequence) else None
@@ -251,6 +253,7 @@ class FollowerDocument(Document):
         if portable is not None:
             self._portable[id(operation)] = portable
 
+    @override
     def reset(self, path: Path) -> None:
         """Remove what is at a path. If this copy has nothing there, the member is still asked to remove what it has."""
         is_seen = self.read(path[:-1]).has_state(path[-1])
@@ -262,6 +265,7 @@ class FollowerDocument(Document):
             self._draft.batch.steps.append((path[:-1], [(path[-1], TYPES[path[-1][0]]().observed())]))
 
     @contextmanager
+    @override
     def repairing(self, path: Path) -> Iterator[None]:
         """Note the steps of the block, so that a member that has the repair already can leave them out."""
         assert self._draft is not None
@@ -279,6 +283,7 @@ class FollowerDocument(Document):
         self._request = None
         return request
 
+    @override
     def _close(self, draft: _Draft) -> None:
         self._draft = None
         self._permitted = None
@@ -290,6 +295,7 @@ class FollowerDocument(Document):
             self._undo(draft)
             self._request = Request(self, batch.payload(), top_keys(batch))
 
+    @override
     def _undo(self, draft: _Draft) -> None:
         self._portable = {}
         self._repairs = []

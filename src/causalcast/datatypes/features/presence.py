@@ -8,7 +8,7 @@ identity begins with a note of all values, which replaces those of its last proc
 
 import asyncio
 from collections.abc import Callable, Iterator, MutableMapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, override
 
 import msgspec
 
@@ -277,6 +277,7 @@ class Presence(MutableMapping[str, Any]):
         self._table = table
         self._room = checked_text(room, "the name of a room")
 
+    @override
     def __repr__(self) -> str:
         return described(self, self.__len__, self._room)
 
@@ -286,31 +287,38 @@ class Presence(MutableMapping[str, Any]):
         check_use(values := {name: self[name] for name in self}, _ADVICE)
         return values
 
+    @override
     def __getitem__(self, name: str) -> Any:
         check_use(value := unpack(max(self._names()[name].values())[1]), _ADVICE, "__getitem__")
         return value
 
+    @override
     def __iter__(self) -> Iterator[str]:
         return iter(sorted(self._names()))
 
+    @override
     def __len__(self) -> int:
         return len(self._names())
 
+    @override
     def __setitem__(self, name: str, value: object) -> None:
         self._table.announcer.check()
         self._table.announcer.put((self._room, checked_text(name, "a name")), pack(value))
 
+    @override
     def __delitem__(self, name: str) -> None:
         if _OWN not in self._names().get(name, ()):
             raise KeyError(name)
         self._table.announcer.put((self._room, name), None)
 
+    @override
     def get(self, name: str, default: Any = None) -> Any:
         """Return a copy of the value of a name, or `default`."""
         if (value := super().get(name, default)) is not default:
             check_use(value, _ADVICE, "get")
         return value
 
+    @override
     def setdefault(self, name: str, default: Any = None) -> Any:
         """Return a copy of the value of a name, which is first assigned `default` if it has none."""
         check_use(value := self.get(name, default), _ADVICE, "setdefault")
@@ -323,6 +331,7 @@ class Presence(MutableMapping[str, Any]):
         if _OWN in self._names().get(name, ()):
             del self[name]
 
+    @override
     def clear(self) -> None:
         """Remove all values of this process."""
         for name in self:

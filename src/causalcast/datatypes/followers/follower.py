@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, NoReturn, Self, cast
+from typing import TYPE_CHECKING, Final, NoReturn, Self, cast, override
 
 from causalcast.datatypes.core.errors import BatchError, UnsupportedByFollowerError
 from causalcast.datatypes.core.options import check_seconds
@@ -80,6 +80,7 @@ class Follower(ReplicaBase):
         self._host = host
         self._timeout = timeout
 
+    @override
     def __repr__(self) -> str:
         return f"<{self._host.name}>"
 
@@ -179,6 +180,7 @@ class Follower(ReplicaBase):
         if (request := document.take_request()) is not None:
             await host.write(request)
 
+    @override
     def _require_no_batch(self, method: str) -> None:
         if self._document.in_writing_batch:  # each blocking call runs in a batch, since it might write
             super()._require_no_batch(method)
@@ -201,9 +203,11 @@ class _AsyncOnly(AbstractAsyncContextManager[None]):
     def __init__(self, inner: AbstractAsyncContextManager[None]) -> None:
         self._inner = inner
 
+    @override
     async def __aenter__(self) -> None:
         await self._inner.__aenter__()
 
+    @override
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
     ) -> bool | None:

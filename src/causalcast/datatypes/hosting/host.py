@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from threading import get_ident
-from typing import Any
+from typing import Any, override
 
 from causalcast.datatypes.comparing.comparer import Comparer
 from causalcast.datatypes.comparing.comparison import Comparison
@@ -189,10 +189,12 @@ class GroupHost(DocumentOwner):
             self.discarded_batches = previous.discarded_batches
 
     @property
+    @override
     def name(self) -> str:
         return self.group.name
 
     @property
+    @override
     def has_room(self) -> bool:
         return self.group.has_room
 
@@ -266,6 +268,7 @@ class GroupHost(DocumentOwner):
             self.internals.store()
             self._stored = self._sent
 
+    @override
     def stored[T](self, function: Callable[[], T]) -> T:
         sent = self._sent
         result = function()
@@ -277,6 +280,7 @@ class GroupHost(DocumentOwner):
         self.internals.crash(error)
         self.end(self.internals.failure)
 
+    @override
     def now_us(self) -> int:
         return self.clock.now_us()
 
@@ -288,6 +292,7 @@ class GroupHost(DocumentOwner):
                 "after the fork, or use SyncReplica(worker(...)), which does that by itself"
             )
 
+    @override
     def check_open(self) -> None:
         self.check_read()
         if self.reopens:
@@ -331,12 +336,14 @@ class GroupHost(DocumentOwner):
         """The batch by which a token can be shortened: `last_write`, unless a held name was written since."""
         return self.last_write if self.last_write and self.last_write.counter > self._last_of_holders else None
 
+    @override
     def sweep_later(self) -> None:
         if self._sweeping is None and (self.expiring or self._expiring_of_followers or self.records) and not self.ended:
             # Members look at different times, so that few of them remove the same entry.
             pause = SWEEP_S * len(self.group.members) * random.uniform(0.5, 1.5)
             self._sweeping = self.loop.call_later(pause, self._sweep)
 
+    @override
     def sweep_records(self, name: str) -> None:
         super().sweep_records(name)
         self._record_sweeper.watch(name)

@@ -7,7 +7,7 @@ Addresses would not do, because containers share a folder under different addres
 """
 
 from collections.abc import Collection, Iterable
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from causalcast.model import Tag
 from causalcast.runtime import Group, member_name
@@ -37,6 +37,7 @@ class Quorum(NamedTuple):
     members: int
     machines: int
 
+    @override
     def __str__(self) -> str:
         if not self.machines:
             return f"{self.members} members"

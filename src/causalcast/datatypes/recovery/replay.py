@@ -7,7 +7,7 @@ other members with it, or if it is a migration, which another member may have ru
 """
 
 from collections import ChainMap
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.datatypes.core.batch import Batch, FollowerBatch, parse, parse_request
 from causalcast.datatypes.core.errors import BatchError, NotHeldError
@@ -189,6 +189,7 @@ class FollowerBatchReplayer(LostBatchReplayer):
                 kept |= {path, (*entries._windows._path, Map.code + name)}
         return kept
 
+    @override
     def _edit(self, origin: str, handle: Any, operation: Any, write: LostWrite) -> None:
         if write.method == "delete":
             spans = [(author, first, end) for author, first, end in operation[0]]

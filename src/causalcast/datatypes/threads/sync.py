@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import cache, partial, wraps
-from typing import Any, Final, Self, cast
+from typing import Any, Final, Self, cast, override
 
 from causalcast.datatypes.core.copies import check_use
 from causalcast.datatypes.core.options import check_seconds, require_plain
@@ -194,6 +194,7 @@ class SyncReplica(SharedMap):
         inner: object = self._inner
         self._runner = FollowerRunner(runner, inner._host) if isinstance(inner, Follower) else runner
 
+    @override
     def __repr__(self) -> str:
         return f"<SyncReplica of {self._inner!r}>"
 

@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.datatypes.core.runner import Runner
 from causalcast.datatypes.replica import Replica
@@ -29,12 +29,15 @@ class BlockingGroup:
         object.__setattr__(self, "_replica", replica)
         object.__setattr__(self, "_runner", runner)
 
+    @override
     def __repr__(self) -> str:
         return f"<the group of {self._replica!r}>"
 
+    @override
     def __dir__(self) -> list[str]:
         return [name for name in dir(Group) if not name.startswith("_")]
 
+    @override
     def __setattr__(self, name: str, value: object) -> None:
         self._runner.call(lambda: setattr(self._replica.group, name, value))
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
-from typing import Final, Self, Unpack, cast
+from typing import Final, Self, Unpack, cast, override
 
 from causalcast.datatypes.comparing.comparer import COMPARE_S
 from causalcast.datatypes.core.errors import TokenError
@@ -118,9 +118,11 @@ class Worker(Replica):
         self._reopened = asyncio.Event()
         """Set when an attempt to open again after an eviction has ended, and when the worker stops."""
 
+    @override
     def __repr__(self) -> str:
         return f"<Worker in {str(self._machine.slots.folder)!r}>"
 
+    @override
     async def __aenter__(self) -> Self:
         if self._slot is not None:
             raise RuntimeError(f"{self!r} is entered already; close it first")
@@ -147,10 +149,12 @@ class Worker(Replica):
         return self
 
     @property
+    @override
     def group(self) -> Group:
         """The member that runs now, or is being opened. An eviction replaces it."""
         return (self._newest or self._host).group
 
+    @override
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         loop = asyncio.get_running_loop()
         end = None if timeout is None else loop.time() + timeout
@@ -161,30 +165,36 @@ class Worker(Replica):
 
         await self._when_open(wait_at_present_host, end)
 
+    @override
     async def wait_for_room(self) -> None:
         await self._when_open(lambda: Replica.wait_for_room(self), None)
 
+    @override
     async def close(self, timeout: float | None = None) -> None:
         """Close, and free the slot for the next worker. Values can still be read."""
         await self._stop(timeout, leave=False)
         self._forget_presence()
 
+    @override
     async def wait_closed(self) -> None:
         """As `Replica.wait_closed`. An eviction does not end a worker, which opens again."""
         await Replica.wait_closed(self)
         while self._host.reopens or not self._host.ended:
             await self._when_open(lambda: Replica.wait_closed(self), None)
 
+    @override
     async def hold(self, name: str, *, anew: bool = False) -> None:
         """As `Replica.hold`, for this slot's present member alone. For all workers, give `holds` to `worker`."""
         await super().hold(name, anew=anew)
 
+    @override
     async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """Leave the group, and free the slot. The next worker that takes it joins as a new member."""
         if not force and (host := self._open_host()) is not None:
             await host.prepare_leave(timeout)
         await self._leave(timeout, force=force)
 
+    @override
     async def _leave(self, timeout: float | None, *, force: bool) -> None:
         try:
             await self._stop(timeout, leave=True, force=force)
@@ -220,6 +230,7 @@ class Worker(Replica):
         """Return the present host, or `None` if there is none or it has ended."""
         return self._host if self._has_opened() and not self._host.ended else None
 
+    @override
     async def _replicated(self, quorum: Quorum) -> None:
         """Wait as `Replica._replicated` does. After an eviction, first wait until the lost writes are made again."""
         first = self._host
@@ -242,6 +253,7 @@ class Worker(Replica):
 
         await self._when_open(once_replayed, None)
 
+    @override
     async def _migrate[T](self, function: Callable[[], T]) -> T:
         return await self._when_open(lambda: Replica._migrate(self, function), None)
 

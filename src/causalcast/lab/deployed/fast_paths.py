@@ -8,7 +8,7 @@ goes through `protocols.port.fast_paths` fails in the laboratory until it is obs
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 from causalcast.model import Delivered, Event, Message, ProcessId, Stable
 from causalcast.protocols import WireMessage
@@ -131,5 +131,6 @@ class _OverlayRunPort(_RunPort):
         super().__init__(port, name, log)
         self._ordering = ordering
 
+    @override
     def _delivered(self, run: list[Any]) -> Iterable[Message]:
         return (event.message for event in self._ordering.deliveries(run))

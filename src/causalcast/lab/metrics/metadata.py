@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import ClassVar
+from typing import ClassVar, override
 
 import msgspec
 
@@ -35,18 +35,22 @@ class Entries(Probe):
         self._simulator: Simulator
         self._sent: BroadcastMessage | None = None
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if isinstance(message, BroadcastMessage):
             self._sent = message
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         """What was sent last is the message that has just been broadcast; what went out alone went nowhere."""
         if self._sent is not None:
             self._entries[ordering_of(self._simulator, process).entries(self._sent)] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"entries": Histogram(self._entries)}
 
@@ -72,10 +76,12 @@ class MetadataBytes(Probe):
         self._holders: dict[MessageName, set[ProcessId]] = {}
         """For each message, its origin and all to whom it has been sent."""
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._roster = simulator.members
         self._copies = Copies(simulator)
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         payloads = [each.payload_bytes for each in message.carries(self._roster)]
         if not payloads:
@@ -101,6 +107,7 @@ class MetadataBytes(Probe):
     def _count(self, frame_bytes: int, payloads: Sequence[int], frames: int) -> None:
         self._bytes[(frame_bytes - sum(payloads)) / len(payloads)] += len(payloads) * frames
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"metadata_bytes": Histogram(+self._bytes)}
 
@@ -125,15 +132,18 @@ class Memory(Probe):
         self._simulator: Simulator
         self._watched: frozenset[ProcessId]
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
         names = simulator.roster.names
         self._watched = frozenset(names if self.at is None else (names[position] for position in self.at))
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         if tag.counter % self._every == 0 and process in self._watched:
             self._words[ordering_of(self._simulator, process).words()] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"words": Histogram(self._words)}
 

@@ -4,7 +4,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from statistics import fmean
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -53,24 +53,29 @@ class Redundancy(Probe):
         self._taken_at: dict[MessageName, dict[ProcessId, int]] = {}
         self._simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
         self._names = Copies(simulator)
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         self._sent_at[self._names.name(tag, topic)] = self._simulator.queue.now
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if isinstance(message, Ack):
             self._acknowledged["", message.origin, message.counter] += len(destinations)
         for name in self._names.within(message):
             self._copies[name] += len(destinations)
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             name = self._names.name(event.message.tag, event.message.topic)
             self._taken_at.setdefault(name, {})[process] = self._simulator.queue.now
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         if not self._copies and any(taken.keys() - {name[1]} for name, taken in self._taken_at.items()):
             raise MeasurementError(UNDECLARED)
@@ -130,11 +135,13 @@ class Links(Probe):
         self._seen: dict[str, list[float]] = {}
         self._simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
         for at in self._at_ms:
             simulator.queue.push(at * NS_PER_MS, self._look)
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {name: _mean(values) for name, values in self._seen.items()}
 
@@ -183,9 +190,11 @@ class Tables(Probe):
     _simulator: Simulator
     tallies = ()
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         sizes: dict[str, Counter[float]] = {}
         for name in members(self._simulator):
@@ -207,19 +216,23 @@ class Pings(Probe):
         self._times: Counter[float] = Counter()
         self._simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if isinstance(message, Along) and message.opener == process and message.kind == "ping":
             self._pinged[process, message.number] = self._simulator.queue.now
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         if isinstance(message, Pong):
             pinged = self._pinged.pop((process, message.number), None)
             if pinged is not None:
                 self._times[self._simulator.queue.now - pinged] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"ping_ns": Histogram(self._times)}
 
@@ -235,12 +248,15 @@ class Comings(Probe):
     _before = (0, 0)
     _simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def reset(self) -> None:
         self._before = self._simulator.counters.joins, self._simulator.counters.leaves
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         counters = self._simulator.counters
         (joins, leaves) = self._before
@@ -278,9 +294,11 @@ class Openings(Probe):
         self._most = 0
         self._simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if self._simulator.queue.now < self._from_ns:
             return
@@ -295,6 +313,7 @@ class Openings(Probe):
                 _, dissemination = _layers(self._simulator, process)
                 self._most = max(self._most, dissemination.tables().get("buffered", 0))
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {
             "ways_tried": len(self._ways),

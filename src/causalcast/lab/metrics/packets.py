@@ -10,7 +10,7 @@ each entry, and its payload. `queue_ns` begins when the process sends a message,
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, ClassVar, TypeAlias, cast
+from typing import Any, ClassVar, TypeAlias, cast, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -37,6 +37,7 @@ class _OfTrees(Probe):
 
     _simulator: Simulator
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         if CausalMessage not in simulator.stack.wire_types:
             raise MeasurementError(f"{simulator.stack.name!r} sends no packets to look at: use causal-aggregation")
@@ -79,14 +80,17 @@ class Packets(_OfTrees):
         self._most: dict[ProcessId, int] = {}
         self._broadcasts = 0
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         self._broadcasts += 1
 
+    @override
     def reset(self) -> None:
         super().reset()
         for tally in filter(None, self._layers("dissemination")):
             tally.full = 0
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         packed = messages_of(message)
         copies = len(destinations)
@@ -97,6 +101,7 @@ class Packets(_OfTrees):
         if number > self._most.get(process, 0):
             self._most[process] = number
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         total = sum(number * packets for number, packets in self._messages.items())
         several = {number: packets for number, packets in self._messages.items() if number > 1}
@@ -161,6 +166,7 @@ class Waits(_OfTrees):
             name: Counter() for name in (each.name for each in self.metrics) if name.endswith("_ns")
         }
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         if simulator.network.bits_per_second is not None:
@@ -168,6 +174,7 @@ class Waits(_OfTrees):
         self._arrived = {name: {} for name in simulator.roster}
         self._paired = {name: set() for name in simulator.roster}
 
+    @override
     def reset(self) -> None:
         for seen in self._seen.values():
             seen.clear()
@@ -175,9 +182,11 @@ class Waits(_OfTrees):
         for tally in self._layers("ordering"):
             tally.waited = 0
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         self._times[tag.origin, tag.counter] = self._simulator.queue.now
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         network = self._simulator.network
         now = self._simulator.queue.now
@@ -192,6 +201,7 @@ class Waits(_OfTrees):
             for destination in destinations:
                 self._paired[destination].update((each.origin, each.counter) for each in packed)
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         now = self._simulator.queue.now
         arrived = self._arrived[process]
@@ -204,6 +214,7 @@ class Waits(_OfTrees):
                 seen[now - times[key]] += 1
         self._most_pending[process] = max(self._most_pending.get(process, 0), len(arrived))
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if not isinstance(event, Delivered):
             return
@@ -218,6 +229,7 @@ class Waits(_OfTrees):
             self._seen["pair_reception_ns"][arrived - sent] += 1
             self._seen["pair_pending_ns"][pending] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         unaggregated = f"{self._simulator.stack.name}-off"
         if self._seen["pair_reception_ns"] and unaggregated in STACKS:
@@ -239,6 +251,7 @@ class _WaitsOfSome(Waits):
         super().__init__()
         self._chosen = chosen
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         self._paired = self._chosen
@@ -275,12 +288,14 @@ class Dependencies(_OfTrees):
         self._direct: dict[ProcessId, set[Key]] = {}
         """What a process has taken since its last broadcast, and nothing else that it has taken follows."""
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         self._named[len(tag.context)] += 1
         if self._indirect:
             direct = self._direct.pop(process, set())
             self._beyond[len(tag.context) - len(direct.intersection(tag.context))] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         found: dict[str, Measured] = {
             "dependencies": Histogram(self._named),
@@ -288,6 +303,7 @@ class Dependencies(_OfTrees):
         }
         return found | {"indirect_dependencies": Histogram(self._beyond)} if self._indirect else found
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if self._indirect and isinstance(event, Delivered):
             tag = event.message.tag

@@ -4,7 +4,7 @@ An experiment runs a variant beside the printed algorithm, and its `cause_checks
 """
 
 from dataclasses import replace
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 from weakref import WeakValueDictionary
 
 from causalcast.protocols import STACKS, Port
@@ -21,6 +21,7 @@ class WholeMatrixVV(StableVV):
     at the same moments either way.
     """
 
+    @override
     def _minima(self, slot: int) -> list[tuple[int, int]]:
         self._meter.count += len(self._matrix) ** 2
         return list(enumerate(map(min, zip(*self._matrix, strict=True))))
@@ -32,6 +33,7 @@ class LiteralCountVV(StableVV):
     Algorithm 7 drops a message when it is stable, so `StableVV` takes K for the messages that are not stable yet.
     """
 
+    @override
     def _counted_messages(self) -> int:
         return sum(self._stable)
 
@@ -51,6 +53,7 @@ class HoldsNothing(VCubePS):
         super().__init__(port, membership)
         self._by_slot[membership.slot] = self
 
+    @override
     def firsts(self, wave: Wave) -> tuple[int, ...] | None:
         found = super().firsts(wave)
         if found is not None:

@@ -8,7 +8,7 @@ ordering gets the same messages in the same order, and none gets phantoms, as in
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar, Final, NamedTuple, cast
+from typing import Any, ClassVar, Final, NamedTuple, cast, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -61,16 +61,19 @@ class MemberReplay(Probe):
         """For each watched member, the tags of its broadcasts and of the messages that arrived, in their order."""
         self._warmup_lengths: dict[ProcessId, int] = {}
 
+    @override
     def reset(self) -> None:
         """The histories so far are replayed, since they make the members' state, but they are not measured."""
         self._warmup_lengths = {name: len(history) for name, history in self.histories.items()}
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         if simulator.stack.name != SIMULATED_STACK or simulator.thinking is not None:
             raise MeasurementError(f"the probe replay needs a run of the stack {SIMULATED_STACK!r} without `thinking`")
         watched = (name for number, name in enumerate(simulator.roster) if number in (self.at or ()))
         self.histories = {name: [] for name in watched}
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         if topic:
             raise MeasurementError(f"the probe replay needs broadcasts to the group, not to the topic {topic!r}")
@@ -78,10 +81,12 @@ class MemberReplay(Probe):
         if process in self.histories:
             self.histories[process].append(tag)
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         if isinstance(message, TaggedMessage):
             self.histories[process].append(self._tags[message.origin, message.counter])
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         samples = self._samples(lists_dots=True)
         if any(issubclass(kind, VectorMessage) for kind in REPLAYED_STACKS[self._stack].wire_types):

@@ -17,7 +17,7 @@ from io import BytesIO, StringIO
 from logging import Logger
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType, ModuleType
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 import msgspec
 
@@ -55,12 +55,14 @@ class State(Probe):
         self._next_ns = 0
         self._most: dict[ProcessId, int] = {}
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
         stack = simulator.stack
         layers = (getattr(layer, "func", layer) for layer in (stack.membership, stack.dissemination, stack.ordering))
         self._packages = {_package_of(getattr(layer, "__module__", "")) for layer in layers}
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         now = self._simulator.queue.now
         if self._every_ns and now >= self._next_ns:
@@ -70,6 +72,7 @@ class State(Probe):
                 size = size_of(host.process, *host.timers, packages=self._packages)
                 self._most[name] = max(self._most.get(name, 0), size)
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"state_bytes": Histogram(Counter(self._most.values()))}
 

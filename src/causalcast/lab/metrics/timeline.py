@@ -5,7 +5,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sized
 from itertools import takewhile
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -63,6 +63,7 @@ class Timeline(Reach):
         self._unsent: Counter[int] = Counter()
         """By period, the rows that have not been sent so far."""
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         self._warmup_ns = 0
@@ -72,16 +73,19 @@ class Timeline(Reach):
             times = takewhile(lambda due_ns: due_ns <= end_ns, (row.due_ns for row in schedule.rows()))
             self._unsent.update(self._period_ms(due_ns) for due_ns in times if due_ns >= self._warmup_ns)
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         super().published(process, tag, topic)
         self._latencies.setdefault(self._period_ms(self._simulator.queue.now), Counter())
         _limit(self._latencies)
 
+    @override
     def row_sent(self, process: ProcessId, tag: Tag, topic: str, row: int, due_ns: int) -> None:
         if due_ns >= self._warmup_ns:
             self._due[topic, tag.origin, tag.counter] = due_ns
             self._unsent[self._period_ms(due_ns)] -= 1
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         super().taken(process, event)
         if isinstance(event, Delivered) and (message := event.message).tag.origin != process:
@@ -93,6 +97,7 @@ class Timeline(Reach):
                 if (due_ns := self._due.get(name)) is not None:
                     self._responses[self._period_ms(due_ns)][self._simulator.queue.now - due_ns] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         _limit(self._unsent)
         shares: dict[int, Counter[float]] = defaultdict(Counter)

@@ -8,7 +8,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from math import log, log2
-from typing import Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final, TypeAlias, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.histogram import Histogram
@@ -34,6 +34,7 @@ def publication(message: WireMessage) -> Key | None:
 class _OfTopics(Probe):
     """What these probes share: they look at stacks with topics of their own."""
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
         self._names = simulator.roster.names
@@ -82,20 +83,24 @@ class PublicationProbe(_OfTopics):
         self._publications = 0
         self._wrong_before = 0
 
+    @override
     def reset(self) -> None:
         super().reset()
         self._wrong_before = self._wrong()
 
+    @override
     def wants(self, hook: str) -> bool:
         return self._reception if hook == "received" else super().wants(hook)
 
     def _wrong(self) -> int:
         return sum((layer.tally if isinstance(layer, VCubePS) else layer).false_positives for layer in self._layers)
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         self._publications += 1
         self._times[topic, tag.origin, tag.counter] = self._simulator.queue.now
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         kind = type(message)
         if kind is Publication:
@@ -110,11 +115,13 @@ class PublicationProbe(_OfTopics):
         else:
             self._copies += len(destinations)
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         key = publication(message)
         if key is not None:
             self._arrived.setdefault((process, key), self._simulator.queue.now)
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             message = event.message
@@ -122,6 +129,7 @@ class PublicationProbe(_OfTopics):
             end = self._arrived.pop((process, key)) if self._reception else self._simulator.queue.now
             self._latency[end - self._times[key]] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         wrong = self._wrong() - self._wrong_before
         sends = self._copies + self._handovers
@@ -163,10 +171,12 @@ class Trees(_OfTopics):
         self._early: set[Key] = set()
         """Publications of the warm-up."""
 
+    @override
     def reset(self) -> None:
         self._hops.clear()
         self._early = set(self._depths)
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         key = publication(message)
         if key is None:
@@ -179,6 +189,7 @@ class Trees(_OfTopics):
         below = depths.setdefault(process, 0) + 1
         depths.update((name, below) for name in destinations if name not in depths)
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             message = event.message
@@ -186,6 +197,7 @@ class Trees(_OfTopics):
             self._taken[key] += 1
             self._hops[self._depths[key][process] + (key in self._handed)] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         for key in self._early:
             del self._depths[key]
@@ -206,6 +218,7 @@ class _Queued(_OfTopics):
         self._free: dict[ProcessId, int] = {}
         """By process, the time at which its queue will be empty."""
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         network = simulator.network
@@ -217,6 +230,7 @@ class _Queued(_OfTopics):
         self._processing = network.processing_ns
         self._unqueued = frozenset(network.unqueued)
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         if self._unqueued and type(message).__name__ in self._unqueued:
             return
@@ -255,6 +269,7 @@ class Queues(_Queued):
         """By process, the number of PUBs, and the sum of the lengths that these found."""
         self._longest = 0
 
+    @override
     def _enter(self, key: Key, process: ProcessId, destinations: Sequence[ProcessId], wait_ns: int) -> None:
         if self._is_handover(key, process, destinations):
             return
@@ -265,6 +280,7 @@ class Queues(_Queued):
         found[1] += copies * before + copies * (copies + 1) // 2
         self._longest = max(self._longest, before + copies)
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         means: Counter[float] = Counter(lengths / times for times, lengths in self._found.values())
         silent = len(self._names) - len(self._found)
@@ -291,6 +307,7 @@ class Ways(_Queued):
         self._so_far: dict[tuple[ProcessId, Key], int] = {}
         self._waits: Counter[float] = Counter()
 
+    @override
     def _enter(self, key: Key, process: ProcessId, destinations: Sequence[ProcessId], wait_ns: int) -> None:
         wait_ns += self._so_far.get((process, key), 0)
         for destination in destinations:
@@ -298,6 +315,7 @@ class Ways(_Queued):
             self._waits[wait_ns] += 1
             wait_ns += self._service
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"queue_wait_ns": Histogram(self._waits)}
 
@@ -327,22 +345,27 @@ class Reception(_OfTopics):
         self._arrived: dict[tuple[ProcessId, Key], int] = {}
         self._waits: Counter[float] = Counter()
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         key = publication(message)
         if key is not None:
             self._arrived.setdefault((process, key), self._simulator.queue.now)
 
+    @override
     def delivered(self, process: ProcessId, message: Message) -> None:
         arrived = self._arrived[process, (message.topic, message.tag.origin, message.tag.counter)]
         self._waits[self._simulator.queue.now - arrived] += 1
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         self._before[self._taken.pop((process, topic), 0)] += 1
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered):
             self._taken[process, event.message.topic] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {"causal_wait_ns": Histogram(self._waits), "taken_before": Histogram(self._before)}
 
@@ -367,21 +390,25 @@ class Brokers(_OfTopics):
         self._tree: Counter[float] = Counter()
         self._last: Counter[float] = Counter()
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         layer = self._layers[0]
         nodes = layer.nodes if isinstance(layer, SRPT) else len(self._names)
         self._clients = frozenset(self._names[nodes:])
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         self._published[topic, tag.origin, tag.counter] = self._simulator.queue.now
 
+    @override
     def sent(self, process: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         key = publication(message)
         if key is not None and destinations[0] in self._clients:
             self._passed[destinations[0], key] = self._simulator.queue.now
             self._served.setdefault(process, set()).add(destinations[0])
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if isinstance(event, Delivered) and process in self._clients:
             message = event.message
@@ -390,6 +417,7 @@ class Brokers(_OfTopics):
             self._tree[passed - self._published[key]] += 1
             self._last[self._simulator.queue.now - passed] += 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         served = Counter(float(len(clients)) for clients in self._served.values())
         return {"tree_ns": Histogram(self._tree), "broker_ns": Histogram(self._last), "served": Histogram(served)}

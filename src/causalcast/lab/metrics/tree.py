@@ -10,7 +10,7 @@ import random
 from collections import Counter
 from collections.abc import Sequence
 from functools import lru_cache, partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from causalcast.model import Delivered, Event, ProcessId, Roster
 from causalcast.protocols import WireMessage, stack
@@ -141,6 +141,7 @@ class _Metered(Simulator):
             publishers.deliveries / seconds, metadata, max(sending, key=sending.__getitem__), publishers.measured_rate()
         )
 
+    @override
     def send(self, sender: ProcessId, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         size = metadata_bytes(message)
         copy = message.copy if isinstance(message, Renamed) else message

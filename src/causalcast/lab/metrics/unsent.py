@@ -1,7 +1,7 @@
 """The rows of a recorded workload that a run never sends. The other probes see only what was sent."""
 
 from collections.abc import Mapping
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.lab.metrics.base import Measured, Metric, Probe
 from causalcast.model import ProcessId, Tag
@@ -20,8 +20,10 @@ class Unsent(Probe):
         self._rows = rows
         self._unsent = rows
 
+    @override
     def row_sent(self, process: ProcessId, tag: Tag, topic: str, row: int, due_ns: int) -> None:
         self._unsent -= 1
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {UNSENT_ROWS.name: float(self._unsent), UNSENT_PERCENT.name: 100 * self._unsent / self._rows}

@@ -10,7 +10,7 @@ import time
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.lab.histogram import Histogram
 from causalcast.lab.metrics.base import Measured, Metric, Probe, numbers
@@ -37,22 +37,27 @@ class _Work(Probe):
         self._released: Counter[float] = Counter()
         self._stable: Counter[float] = Counter()
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         self._simulator = simulator
 
+    @override
     def received(self, process: ProcessId, sender: ProcessId, message: WireMessage) -> None:
         self._inside = True
         self._place = 0
         self._start(process)
 
+    @override
     def handled(self, process: ProcessId) -> None:
         self._inside = False
 
+    @override
     def delivered(self, process: ProcessId, message: Message) -> None:
         if self._inside:
             (self._released if self._place else self._prompt)[self._spent()] += 1
             self._place += 1
 
+    @override
     def stable(self, process: ProcessId, tag: Tag) -> None:
         if self._inside:
             self._stable[self._spent()] += 1
@@ -65,6 +70,7 @@ class _Work(Probe):
     def _spent(self) -> int:
         """What has been spent since."""
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return {
             f"delivery_{self.unit}": Histogram(self._prompt + self._released),
@@ -92,10 +98,12 @@ class Operations(_Work):
     _ordering: Ordering
     _before: int
 
+    @override
     def _start(self, process: ProcessId) -> None:
         self._ordering = ordering_of(self._simulator, process)
         self._before = self._ordering.operations
 
+    @override
     def _spent(self) -> int:
         return self._ordering.operations - self._before
 
@@ -124,8 +132,10 @@ class Cpu(_Work):
     )
     _began: int
 
+    @override
     def _start(self, process: ProcessId) -> None:
         self._began = time.thread_time_ns()
 
+    @override
     def _spent(self) -> int:
         return time.thread_time_ns() - self._began

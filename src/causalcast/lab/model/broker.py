@@ -7,7 +7,7 @@ needs no metadata but its dot. The broker sends n - 2 copies of another member's
 Nothing replaces a broker that has crashed, and the members are fixed.
 """
 
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols import BroadcastMessage, Dissemination, Port, Stack
@@ -23,9 +23,11 @@ class ThroughBroker(Dissemination):
         self._others = membership.neighbours
         self._broker = membership.roster.names[0]
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         self._port.send(self._others if self._port.name == self._broker else (self._broker,), message)
 
+    @override
     def receive(self, sender: ProcessId, message: Any) -> None:
         if self._port.name == self._broker:
             self._port.send([name for name in self._others if name != sender], message)

@@ -2,7 +2,7 @@
 
 import warnings
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import asdict
 
@@ -23,6 +23,7 @@ class PinnedRegions(Regions, frozen=True):
         fields: dict[str, Any] = asdict(regions) | {"placement": regions.placement or "in-order"}
         return cls(**fields, pinned=tuple(pinned.items()))
 
+    @override
     def laid_out(self, count: int, seed: int = 0) -> list[str]:
         pinned = dict(self.pinned)
         others = self.places(seed, pinned.values())

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import batched
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, override
 
 from causalcast.lab.metrics.base import Interests, Schedule, schedule_of
 from causalcast.lab.sweeps.observe import LinkProbe
@@ -47,6 +47,7 @@ class EventProbe(LinkProbe):
 
     notes: EventNotes
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         super().begin(simulator)
         stack = simulator.stack
@@ -54,13 +55,16 @@ class EventProbe(LinkProbe):
         self.notes = EventNotes(simulator.layout, labels, Interests(stack).is_unfiltered, schedule_of(simulator), {})
         self._numbers: Counter[ProcessId] = Counter()
 
+    @override
     def published(self, process: ProcessId, tag: Tag, topic: str) -> None:
         if topic and self.notes.labels is not None:
             self.notes.labels[tag.origin, tag.counter] = topic
 
+    @override
     def row_sent(self, process: ProcessId, tag: Tag, topic: str, row: int, due_ns: int) -> None:
         self.notes.counters[row] = tag.counter
 
+    @override
     def taken(self, process: ProcessId, event: Event) -> None:
         if self.notes.labels is not None and isinstance(event, Subscribed | Unsubscribed) and event.topic:
             self._numbers[process] += 1

@@ -14,6 +14,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
 from types import CodeType, ModuleType
+from typing import override
 
 from causalcast.lab.sweeps.code import UserModule, write_sources
 from causalcast.model.loading import forget_listings
@@ -121,6 +122,7 @@ class _TextLoader(SourceFileLoader):
         self._text = source.text
         self.own = own
 
+    @override
     def get_code(self, fullname: str) -> CodeType:
         return _compiled(self._text, self.path)
 

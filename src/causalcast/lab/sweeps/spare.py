@@ -13,7 +13,7 @@ import contextlib
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from time import process_time
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.lab.errors import MeasurementError
 from causalcast.lab.metrics import PROBES, Measured, Probe, probe
@@ -60,13 +60,16 @@ class Spare(Probe):
                 method = getattr(self._probe, hook)
                 setattr(self, hook, method if name in _NEVER_FAILING else self._guarded(method))
 
+    @override
     def wants(self, hook: str) -> bool:
         return not self.failed and self._probe.wants(hook)
 
+    @override
     def begin(self, simulator: Simulator) -> None:
         if not self.failed:
             self._guarded(self._probe.begin)(_to_read(simulator) if self._own else simulator)
 
+    @override
     def broadcast(self, process: ProcessId, tag: Tag) -> None:
         # Here `memory` walks all unstable messages, which is quadratic in a long burst.
         before = process_time()
@@ -75,6 +78,7 @@ class Spare(Probe):
         self._spent += now - before
         self.failed |= self._spent > max(FREE_SECONDS, (now - self._began) / 2)
 
+    @override
     def result(self) -> Mapping[str, Measured]:
         return self._guarded(lambda: checked(self._probe))() or {}
 
@@ -102,6 +106,7 @@ class _View:
             raise MeasurementError(f"a probe that is not named cannot use {name!r}")
         return getattr(self._target, name)
 
+    @override
     def __setattr__(self, name: str, value: object) -> None:
         raise MeasurementError(f"a probe that is not named cannot set {name!r}")
 

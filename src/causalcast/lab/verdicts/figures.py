@@ -13,7 +13,7 @@ import re
 import tomllib
 from collections.abc import Iterable, Sequence
 from importlib.resources import files
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 from causalcast.lab.model.references import MEASUREMENT
 from causalcast.lab.works import WORKS, Work
@@ -43,6 +43,7 @@ class FigureAnswer(NamedTuple):
             return "not stated"
         return "yes" if self.agreeing == self.asked else "in part" if self.agreeing else "no"
 
+    @override
     def __str__(self) -> str:
         return f"{self.word} ({self.agreeing} of {self.asked})" if self.asked else self.word
 

@@ -4,7 +4,7 @@ It guarantees integrity (P1) and agreement (P2) among processes that do not cras
 message per member and broadcast, one hop.
 """
 
-from typing import Any
+from typing import Any, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination, Membership
@@ -20,9 +20,11 @@ class Direct(Dissemination):
         self._port = port
         self._membership = membership
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         self._port.send(self._membership.neighbours, message)
 
+    @override
     def receive(self, sender: ProcessId, message: Any) -> None:
         """Pass `message` up; raises `ProtocolViolationError` if `sender` is not the message's origin."""
         if message.origin != sender:

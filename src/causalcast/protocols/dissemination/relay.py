@@ -15,7 +15,7 @@ algorithms send when nothing fails.
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 import msgspec
 
@@ -146,10 +146,12 @@ class Relay(Direct):
         """The origins whose messages this process has requested from other members, and so accepts from a relay."""
         self._to_offer: set[ProcessId] = set()
 
+    @override
     def __getstate__(self) -> bytes:
         # The state-space explorer compares states by this value, which must not depend on the order of arrival.
         return _encode(self.snapshot())
 
+    @override
     def receive(self, sender: ProcessId, message: Any) -> None:
         """Pass a message up and keep it, or answer an offer or request. Raises `ProtocolViolationError`."""
         kind = type(message)
@@ -212,6 +214,7 @@ class Relay(Direct):
             suffix = self._roster.suffixes.get(origin)
             self._port.send(others, Offer(origin, max(window.ahead, default=window.last), suffix))
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Announce the relayable messages that have arrived since the offer timer was set."""
         origins = sorted(self._to_offer)

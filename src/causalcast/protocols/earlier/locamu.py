@@ -4,6 +4,8 @@ The stages by which a tree of 0.4.0 or 0.5.0 is upgraded are not here, but in `l
 are part of a node's stored state and of its frames, and they last beyond the replay.
 """
 
+from typing import override
+
 from msgspec.structs import replace
 
 from causalcast.model import ProcessId, Tag
@@ -22,6 +24,7 @@ class EarlierOrdering(TreeOrdering, Earlier):
     __slots__ = ()
     before = (0, 8)
 
+    @override
     def _tag_of(self, copy: Copy) -> Tag:
         return super()._tag_of(replace(copy, suffix=None))
 
@@ -32,6 +35,7 @@ class EarlierNeighbourhood(Neighbourhood, Earlier):
     __slots__ = ()
     before = (0, 7)
 
+    @override
     def _is_unheard(self, peer: ProcessId) -> bool:
         return self.above.log.links[peer].told is None
 
@@ -42,6 +46,7 @@ class RepeatingRouting(RoutedLoCaMu, Earlier):
     __slots__ = ()
     before = (0, 11)
 
+    @override
     def unrepeated(self, copy: Copy) -> Copy | None:
         return copy
 
@@ -55,27 +60,35 @@ class EarlierRouting(RoutedLoCaMu, Earlier):
     __slots__ = ()
     before = (0, 6)
 
+    @override
     def unrepeated(self, copy: Copy) -> Copy | None:
         return copy
 
+    @override
     def _end_fences(self) -> None:
         """Do nothing, since releases before 0.6.0 never remove a routing fence."""
 
+    @override
     def _unname_the_vouched(self) -> None:
         """Do nothing: before 0.6.0, a child's `Named` entry stays in a route even after its voucher has reported."""
 
+    @override
     def _needs_tombstone(self, path: str, topic: str) -> bool:
         return False
 
+    @override
     def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
         return False
 
+    @override
     def _may_have_carried_all(self, peer: ProcessId, path: str) -> bool:
         return False
 
+    @override
     def _is_undrained(self, path: str, topic: str) -> bool:
         return False
 
+    @override
     def _regreet(self, topic: str, route: Route, path: str) -> None:
         if route.phase == "carrier":
             self._greet(self._in_exchange(), topic, route)

@@ -3,6 +3,8 @@
 They differ only with `printed=true`, where these releases departed from the published pseudocode.
 """
 
+from typing import override
+
 from causalcast.model import ProcessId
 from causalcast.protocols.earlier.subclasses import Earlier, follow
 from causalcast.protocols.overlay.cptcast import CPTCast
@@ -19,6 +21,7 @@ class EarlierPlumtree(Plumtree, Earlier):
     __slots__ = ()
     before = (0, 10)
 
+    @override
     def _gossip(self, sender: ProcessId, message: BroadcastMessage) -> None:
         if self._pruning is not None or sender in self._eager or identity(message) not in self._seen:
             super()._gossip(sender, message)
@@ -30,10 +33,12 @@ class EarlierCPTCast(CPTCast, Earlier):
     __slots__ = ()
     before = (0, 10)
 
+    @override
     def _again(self, sender: ProcessId, name: MessageId) -> None:
         if self._pruning is not None or sender not in self._lazy:
             super()._again(sender, name)
 
+    @override
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         queue = self._waiting.get(sender)
         if queue and next(iter(queue)) == name:

@@ -1,7 +1,7 @@
 """The rules of `tcb-dynamic` before 0.12.0. Each docstring says how the earlier releases differ from today's."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, override
 
 from msgspec.structs import replace
 
@@ -31,9 +31,11 @@ class EarlierMembership(DotMembership, Earlier):
     __slots__ = ()
     before = (0, 10)
 
+    @override
     def note_shutdown(self, peer: ProcessId) -> None:
         self.suspect(peer)
 
+    @override
     def _receive_of_member(self, sender: ProcessId, message: WireMessage) -> None:
         if self.rules >= (0, 6) or not isinstance(message, Lacking) or self.members.listens_to(sender):
             super()._receive_of_member(sender, message)
@@ -49,13 +51,16 @@ class EarlierEvictions(Evictions, Earlier):
     __slots__ = ()
     before = (0, 9)
 
+    @override
     def begin(self, name: ProcessId, *, may_wait: bool = False) -> None:
         super().begin(name)
 
+    @override
     def _worth_carrying(self, dots: tuple[Dotted, ...]) -> tuple[Dotted, ...]:
         _, are_too_many = batch_of(dots)
         return super()._worth_carrying(dots) if are_too_many and self.rules >= (0, 1, 1) else dots
 
+    @override
     def _has_taken_join_of(self, name: ProcessId) -> bool:
         return self.rules < (0, 6) or super()._has_taken_join_of(name)
 
@@ -66,6 +71,7 @@ class EarlierLedger(DotLedger, Earlier):
     __slots__ = ()
     before = (0, 8)
 
+    @override
     def learn_suffix(self, name: ProcessId) -> None:
         """Do nothing, since releases before 0.8.0 have no suffixes in message ids."""
 
@@ -76,6 +82,7 @@ class EarlierOrdering(TCBOrdering, Earlier):
     __slots__ = ()
     before = (0, 8)
 
+    @override
     def begin_run(self, number: int) -> None:
         self._history.begin_run(self._me, number, keeps_suffix=False)
 
@@ -89,15 +96,18 @@ class EarlierVotes(Votes, Earlier):
     __slots__ = ()
     before = (0, 12)
 
+    @override
     def withdraw(self) -> None:
         if self.rules >= (0, 7):
             super().withdraw()
         else:
             self.count_again()
 
+    @override
     def _departures(self, unstable: list[Dotted]) -> dict[ProcessId, DepartedVoter]:
         return {dot.origin: DepartedVoter(dot.absent, may_vote=True) for dot in unstable if isinstance(dot, LeaveDot)}
 
+    @override
     def _is_majority(self, voters: set[ProcessId], name: ProcessId, accused: frozenset[ProcessId]) -> bool:
         if self.rules >= (0, 6):
             return super()._is_majority(voters, name, accused)
@@ -120,9 +130,11 @@ class EarlierRepair(DotRepair, Earlier):
     __slots__ = ()
     before = (0, 6)
 
+    @override
     def causes_from(self, supplier: ProcessId) -> dict[str, int]:
         return {}
 
+    @override
     def _may_learn_of_joins(self) -> bool:
         return False
 
@@ -133,6 +145,7 @@ class EarlierMulticast(Multicast, Earlier):
     __slots__ = ()
     before = (0, 6)
 
+    @override
     def _answered(self, sender: ProcessId, have: Have) -> None:
         super()._answered(sender, replace(have, void=()))
 
@@ -143,6 +156,7 @@ class EarlierWants(Wants, Earlier):
     __slots__ = ()
     before = (0, 6)
 
+    @override
     def voided(self, wanted: PayloadId) -> None:
         """Do nothing, since releases before 0.6.0 do not announce a lost payload."""
 
@@ -154,9 +168,11 @@ class EarlierJoins(Joins, Earlier):
     before = (0, 1, 1)
 
     @property
+    @override
     def is_welcome(self) -> bool:
         return not self.awaited
 
+    @override
     def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
         return tuple(lacking), False
 
@@ -167,6 +183,7 @@ class EarlierPaging(Paging, Earlier):
     __slots__ = ()
     before = (0, 1, 1)
 
+    @override
     def mark(self) -> None:
         """Keep all messages in memory."""
 

@@ -1,5 +1,7 @@
 """The rules of VCube-PS before 0.12.0. They differ only in the parts of `vcube.recovery`."""
 
+from typing import override
+
 from causalcast.model import Gap
 from causalcast.protocols.earlier.subclasses import Earlier, follow
 from causalcast.protocols.releases import Release
@@ -20,6 +22,7 @@ class EarlierReuseWatch(ReuseWatch, Earlier):
     __slots__ = ()
     before = (0, 12)
 
+    @override
     def _differs(self, topic: PubSubTopic, wave: Publication, column: int) -> bool:
         kept = topic.kept.get(column, wave)
         is_known = kept.counter == wave.counter <= topic.last[column]
@@ -32,6 +35,7 @@ class EarlierHeirs(Heirs, Earlier):
     __slots__ = ()
     before = (0, 11)
 
+    @override
     def offer(self, topic: PubSubTopic, suspected: int) -> None:
         """Do nothing, since these earlier releases do not invite peers to request missing messages."""
 
@@ -42,6 +46,7 @@ class EarlierBorrowing(Borrowing, Earlier):
     __slots__ = ()
     before = (0, 8)
 
+    @override
     def borrow(self, name: str) -> PubSubTopic:
         raise self._refusal(name)
 
@@ -53,16 +58,20 @@ class EarlierRepairer(Repairer, Earlier):
     before = (0, 7)
 
     @property
+    @override
     def is_selective(self) -> bool:
         return False
 
+    @override
     def invited(self, topic: PubSubTopic, peer: int) -> None:
         """Ignore a peer's invitation to request missing messages, as releases before 0.7.0 do."""
 
+    @override
     def _ask_after_lapse(self, topic: PubSubTopic, members: int, *, has_carried: bool) -> None:
         topic.repair.has_lapsed = True
         self.ask_all_members(topic)
 
+    @override
     def _invite_after_lapse(self, topic: PubSubTopic, peer: int) -> None:
         """Do nothing, since these earlier releases do not invite peers to request missing messages."""
 
@@ -73,10 +82,12 @@ class EarlierCatchUp(CatchUp, Earlier):
     __slots__ = ()
     before = (0, 5)
 
+    @override
     def _skip_reported(self, topic: PubSubTopic, lost: dict[int, int]) -> None:
         for column, counter in lost.items():
             self.skip(topic, {column: counter})
 
+    @override
     def _announce(self, gaps: tuple[Gap, ...]) -> None:
         """Do nothing, since releases before 0.5.0 do not report lost messages to the application."""
 

@@ -40,7 +40,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
 from operator import attrgetter
-from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple, override
 
 import msgspec
 
@@ -145,11 +145,13 @@ class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
     unannounced: list[str] | None = None
     """In a routed tree, the near nodes that have not yet announced their topics, and so may carry any."""
 
+    @override
     def clear(self) -> None:
         super().clear()
         self.holders = None
         self.unannounced = None
 
+    @override
     def __reduce__(self) -> tuple[type[Recipients], tuple[()]]:
         return Recipients, ()
 
@@ -191,6 +193,7 @@ class LoCaMu(Dissemination):
         self._label_carriers: dict[str, list[ProcessId]] = {}
         """A cache of the near nodes that receive each label, so that a hub need not check all for each stream."""
 
+    @override
     def start(self) -> None:
         self.reroute()
 
@@ -201,10 +204,12 @@ class LoCaMu(Dissemination):
         if log.timing:
             self._port.set_timer(REPORT_NS, "report")
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
         self._take(message)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         if sender == self._neighbourhood.view.contact and isinstance(message, Copy):
             self._take(message)
@@ -679,6 +684,7 @@ class LoCaMu(Dissemination):
             log = self.log
             self._collect_at = log.own_bytes + log.foreign_bytes + COLLECT_BYTES + COLLECT_BYTES_PER_ROW * len(log.seen)
 
+    @override
     def timer(self, timer: Timer) -> None:
         log = self.log
         is_periodic = timer != "collect"
@@ -931,11 +937,13 @@ class LoCaMu(Dissemination):
 
     # a tree that changes
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         self.log.links[peer] = NearLink()
         self._label_carriers.clear()
         self._recipients.clear()
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         del self.log.links[peer]
         self.log.interests.pop(peer, None)
@@ -984,6 +992,7 @@ class LoCaMu(Dissemination):
             seen[origin, topic] = max(counter, seen.get((origin, topic), 0))
             self._note((origin, topic))
 
+    @override
     def tables(self) -> dict[str, int]:
         told = sum(len(self.log.links[peer].told or ()) for peer in self._live())
         return {"kept": len(self.log.kept), "rows": len(self.log.seen), "reported rows": told}

@@ -3,7 +3,7 @@
 Tags and the order of fields are the wire format, and journals store them too.
 """
 
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias, override
 
 import msgspec
 
@@ -45,6 +45,7 @@ class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
         """The stream to which this message belongs: its origin and its topic."""
         return (self.origin, self.topic)
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)]
 
@@ -55,6 +56,7 @@ class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):
     path: str
 
     @property
+    @override
     def row(self) -> Row:
         """The stream of this message. The tree path is prefixed to the origin, so that reports carry it too."""
         return (f"{self.path}{PATH_END}{self.origin}", self.topic)
@@ -67,10 +69,12 @@ class Shed(Copy, frozen=True, array_like=True, gc=False, tag=190):
     row_origin: str
 
     @property
+    @override
     def row(self) -> Row:
         """The stream (origin and topic) of the dropped messages."""
         return (self.row_origin, self.topic)
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return []
 

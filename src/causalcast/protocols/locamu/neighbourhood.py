@@ -36,7 +36,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, ClassVar, Literal
+from typing import TYPE_CHECKING, ClassVar, Literal, override
 
 import msgspec
 
@@ -114,6 +114,7 @@ class FixedTree(Membership):
         self.view.near = {name: TreePosition(path) for name, path in near.items() if self.is_near(self.view.path, path)}
 
     @property
+    @override
     def neighbours(self) -> Sequence[ProcessId]:
         return tuple(self.view.near)
 
@@ -146,6 +147,7 @@ class Neighbourhood(FixedTree):
         self.directory = directory
         self.name_of = name_of
 
+    @override
     def join(self, contact: ProcessId) -> None:
         """Ask for a position beside `contact`. Raises `InvalidNameError` if this node's name says another parent."""
         if parent(self.name) not in {"", self.name_of(contact)}:
@@ -155,6 +157,7 @@ class Neighbourhood(FixedTree):
             self.view.contact = contact
             self._port.send((contact,), Join(self.view.stage))
 
+    @override
     def leave(self) -> None:
         """Leave as soon as this node is a leaf. Raises `NotAMemberError` before its join is complete."""
         if self.view.phase == "joining":
@@ -241,11 +244,13 @@ class Neighbourhood(FixedTree):
             raise NotAMemberError(f"{peer!r} is no near node of {self.name!r}: evict it at its parent")
         self._remove(Gone(peer, evicted=True))
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         if peer in self.view.near and peer not in self.view.suspects:
             self.view.suspects.append(peer)
             self.changed()
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         if peer in self.view.suspects:
             self.view.suspects.remove(peer)
@@ -329,6 +334,7 @@ class Neighbourhood(FixedTree):
             self._enter("lean")
         self.changed()
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         view = self.view
         match message:
@@ -560,6 +566,7 @@ class Neighbourhood(FixedTree):
         self._port.announce(event)
         self._port.retire()
 
+    @override
     def tables(self) -> dict[str, int]:
         view = self.view
         return {"near": len(view.near), "applicants": len(view.applicants), "awaited": len(view.awaited)}

@@ -36,7 +36,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import TYPE_CHECKING, ClassVar, Final, Literal
+from typing import TYPE_CHECKING, ClassVar, Final, Literal, override
 
 import msgspec
 
@@ -129,6 +129,7 @@ class RouteReview:
     below: set[ProcessId] | None = None
     """The descendants at the last scan of the routes, if it left nothing to do. A change of a route must reset it."""
 
+    @override
     def __reduce__(self) -> tuple[type[RouteReview], tuple[()]]:
         return RouteReview, ()
 
@@ -166,10 +167,12 @@ class RoutedLoCaMu(LoCaMu):
         self._index = RowIndex()
         self._review = RouteReview()
 
+    @override
     def restore(self, log: TreeLog) -> None:
         super().restore(log)
         self._index.rebuild(log)
 
+    @override
     def _note(self, row: Row) -> None:
         self._index.add(row)
 
@@ -260,6 +263,7 @@ class RoutedLoCaMu(LoCaMu):
     def _is_fenced(self, peer: ProcessId, route: Route) -> bool:
         return peer in route.unopened and self.routes.has_fences
 
+    @override
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
         if not is_routed(topic):
             return False
@@ -281,6 +285,7 @@ class RoutedLoCaMu(LoCaMu):
         route = self._route(topic)
         return {peer for peer in (*route.named, *route.unopened, *cache.unannounced) if self._is_unsure(peer, topic)}
 
+    @override
     def _carriers(self, row: Row) -> Collection[ProcessId]:
         origin, topic = row
         if not is_routed(topic):
@@ -290,12 +295,15 @@ class RoutedLoCaMu(LoCaMu):
     def _may_carry(self, peer: ProcessId, topic: str) -> bool:
         return peer in self._route(topic).carriers or self._is_unsure(peer, topic)
 
+    @override
     def _carries(self, peer: ProcessId, row: Row) -> bool:
         return self._may_carry(peer, row[1]) or self._is_on_the_way(self._neighbourhood.view.near[peer].path, row)
 
+    @override
     def _has(self, peer: ProcessId, row: Row) -> int:
         return 0 if self._is_unsure(peer, row[1]) else super()._has(peer, row)
 
+    @override
     def _confirmed(self, row: Row, survey: Survey) -> int:
         # Keep upward messages for a future root. Any other new node copies an ancestor, which has all that is dropped.
         if self._is_root_vacant and is_routed(row[1]) and self._is_on_the_way(self._path, row):
@@ -312,6 +320,7 @@ class RoutedLoCaMu(LoCaMu):
         is_root_near = view.is_lean and 0 < view.path.count(".") <= self._neighbourhood.reach
         return is_root_near and not self._at_and_above(view.path.partition(".")[0])
 
+    @override
     def _nobody_keeps(self, row: Row, survey: Survey) -> bool:
         if self._has_unsure(row[1], survey):
             return False
@@ -330,6 +339,7 @@ class RoutedLoCaMu(LoCaMu):
 
     # ------------------------------------------------------------------ frames
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         view = self._neighbourhood.view
         if isinstance(message, LoCaMu.wire_types):
@@ -348,6 +358,7 @@ class RoutedLoCaMu(LoCaMu):
         if view.phase == "leaving" or view.applicants:
             self._neighbourhood.changed()
 
+    @override
     def _copy(self, sender: ProcessId, link: NearLink, copy: Copy) -> None:
         if self._ignores(sender, copy) and link.told is not None:
             link.told[copy.row] = (copy.counter, True)
@@ -359,6 +370,7 @@ class RoutedLoCaMu(LoCaMu):
         route = self._route(copy.topic)
         return self._is_fenced(sender, route) or not (route.phase == "carrier" or self._is_mine(copy.row))
 
+    @override
     def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
         view = self._neighbourhood.view
         # A leave or a join may become possible after any one message, see `receive`.
@@ -472,6 +484,7 @@ class RoutedLoCaMu(LoCaMu):
         else:
             self.report(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
 
+    @override
     def report(self, peer: ProcessId) -> None:
         is_first = self.log.links[peer].shown is None
         super().report(peer)
@@ -618,6 +631,7 @@ class RoutedLoCaMu(LoCaMu):
         self._port.send(self._in_exchange(), Quit(topic))
         self._wake()
 
+    @override
     def _drop_up_to(self, row: Row, counter: int) -> int:
         if is_routed(row[1]) and (count := self._count_up_to(row, counter)):
             last = self.log.kept[self.log.positions[row][count - 1]]
@@ -625,10 +639,12 @@ class RoutedLoCaMu(LoCaMu):
                 self.routes.dropped[row] = (last.suffix, last.counter)
         return super()._drop_up_to(row, counter)
 
+    @override
     def _forget(self, row: Row) -> None:
         super()._forget(row)
         self.routes.dropped.pop(row, None)
 
+    @override
     def timer(self, timer: Timer) -> None:
         super().timer(timer)
         self._index.prune(self.log)
@@ -663,6 +679,7 @@ class RoutedLoCaMu(LoCaMu):
 
     # ------------------------------------------------------------------ a tree that changes
 
+    @override
     def may_leave(self) -> bool:
         for own in self._latest_own():
             holders = {peer for peer in self.log.links if LoCaMu._has(self, peer, own.row) >= own.counter}
@@ -674,6 +691,7 @@ class RoutedLoCaMu(LoCaMu):
         """Whether the former node `peer` at `path` may have received topics that it never announced."""
         return not self._has_announced(peer, path)
 
+    @override
     def position_emptied(self, peer: ProcessId, path: str) -> None:
         routes = self.routes
         near = self._neighbourhood.view.near
@@ -709,6 +727,7 @@ class RoutedLoCaMu(LoCaMu):
             # The root receives every topic anyway, so tell the near nodes to keep no route for it.
             self._port.send(self._in_exchange(), Quit(topic))
 
+    @override
     def awaited_for(self, path: str) -> list[ProcessId]:
         """Return the siblings to wait for before admitting a new root, and request their topics from them.
 
@@ -728,6 +747,7 @@ class RoutedLoCaMu(LoCaMu):
                 self._port.send((lender,), Want(topic, self.routes.admitted))
         return [route.lender for route in self.routes.topics.values() if route.lender]
 
+    @override
     def needed_for(self, path: str) -> list[ProcessId]:
         if parent(path):
             return []
@@ -738,6 +758,7 @@ class RoutedLoCaMu(LoCaMu):
     def _children_of(self, path: str) -> list[ProcessId]:
         return [peer for peer, position in self._neighbourhood.view.near.items() if parent(position.path) == path]
 
+    @override
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Send a new node its initial topics and kept messages, and return its stream counters.
 
@@ -776,6 +797,7 @@ class RoutedLoCaMu(LoCaMu):
         """
         return any(row in self.log.seen and self._is_on_the_way(path, row) for row in self._index.of(topic))
 
+    @override
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
         """Send `peer` all kept messages as `Handed`, since it might ignore plain ones. It picks its own topics."""
         self._hand(peer, self.log.kept.values())
@@ -788,6 +810,7 @@ class RoutedLoCaMu(LoCaMu):
                 self.upward(self._take(copy))
         self.inherit(row for row in rows if self._is_mine(row[:2]))
 
+    @override
     def tables(self) -> dict[str, int]:
         routes = self.routes.topics.values()
         changing = sum(len(at.named) + len(at.unopened) + len(at.waiting) + (at.drain is not None) for at in routes)

@@ -1,6 +1,7 @@
 """Static full membership: everyone is known from the start, and stays."""
 
 from collections.abc import Sequence
+from typing import override
 
 from causalcast.model import ProcessId, Roster
 from causalcast.protocols.layers import Membership
@@ -18,5 +19,6 @@ class StaticMembership(Membership):
         self._neighbours = roster.others(port.name)
 
     @property
+    @override
     def neighbours(self) -> Sequence[ProcessId]:
         return self._neighbours

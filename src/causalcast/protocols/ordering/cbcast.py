@@ -15,7 +15,7 @@ Departure from the thesis: a blocked message is indexed by one dot that it lacks
 delivered. So no delivery scans the queue, and a message moves at most once per member.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 import msgspec
 
@@ -32,6 +32,7 @@ class VectorMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     counts: tuple[int, ...]
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counts[roster.slot(self.origin)], len(self.payload))]
 

@@ -15,7 +15,7 @@ dot has left its graph. To make such tags, the vector of a delivered message is 
 it. Nobody sends phantoms here, so a member that never broadcasts keeps these vectors from being dropped.
 """
 
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import UnsupportedByStackError
 from causalcast.protocols.ordering.fixed_tcb import TCB
@@ -29,26 +29,31 @@ class TCBDelivery(TCB):
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TaggedMessage,)
     sends_phantoms: ClassVar[bool] = False
 
+    @override
     def _report(self, nodes: list[GraphNode]) -> None:
         """Drop `nodes`, which all members have acknowledged: no later message names them or needs their vectors."""
         for node in nodes:
             del self._graph[self._roster.names[node.slot], node.counter]
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the sizes of the tables that must be empty in an idle group. Vectors kept for tags are exempt."""
         return {"waiting": sum(node.stage < DELIVERED for node in self._graph.values())}
 
     @property
+    @override
     def unstable(self) -> int:
         """Always 0, since this ordering layer does not report causal stability."""
         return 0
 
+    @override
     def printed_words(self) -> int:
         """Return the words that algorithm 5 of Younes 2023 would need: 4 per undelivered node, and 4 per edge."""
         here = {dot: node for dot, node in self._graph.items() if node.stage < DELIVERED}
         contexts = [node.message.context for node in here.values() if node.message is not None]
         return 4 * len(here) + 4 * sum(dot in here for context in contexts for dot in context)
 
+    @override
     def snapshot(self) -> bytes:
         """Raise `UnsupportedByStackError`, since this ordering layer does not support crash recovery."""
         raise UnsupportedByStackError(f"{type(self).__name__} writes nothing down: it cannot recover")

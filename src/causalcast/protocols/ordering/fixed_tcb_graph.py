@@ -5,7 +5,7 @@ format and the stored format.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from typing import Final, override
 
 import msgspec
 
@@ -24,6 +24,7 @@ class TaggedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     context: tuple[RawDot, ...]
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 

@@ -32,7 +32,7 @@ Departures from the thesis, which has these mistakes (see the errata):
 """
 
 from collections.abc import Iterable
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, RawDot, Stable, Tag
 from causalcast.protocols.dissemination import Direct
@@ -263,6 +263,7 @@ class PrintedTCB(PrintedTCBDelivery):
         self._phantoms: dict[ProcessId, Phantom] = {}
         """Each member's latest phantom, while it waits for the delivery of its causal context."""
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         """Send `payload`, and enter its dot into the graph as delivered."""
         self._idle.spoke()
@@ -274,6 +275,7 @@ class PrintedTCB(PrintedTCBDelivery):
             self._stabilize(node)
         return tag
 
+    @override
     def take(self, event: Event) -> None:
         """Record a consumed `event`: a delivery updates the causal context, and a stable dot leaves the graph."""
         super().take(event)
@@ -282,6 +284,7 @@ class PrintedTCB(PrintedTCBDelivery):
         elif isinstance(event, Stable):
             self._delete(self._graph[event.tag.origin, event.tag.counter])
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Send the causal context as a phantom (acknowledgement), unless a broadcast has carried it since."""
         if self._idle.must_speak(timer):
@@ -290,6 +293,7 @@ class PrintedTCB(PrintedTCBDelivery):
             context = tuple(self._context.items())
             self._dissemination.broadcast(Phantom(self._me, counter, self._phantoms_sent, context))
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         """Handle another member's message or phantom. Raises `ProtocolViolationError` if it is invalid."""
         if isinstance(message, Phantom):
@@ -301,6 +305,7 @@ class PrintedTCB(PrintedTCBDelivery):
             super().receive(message)
         self._apply_phantoms()
 
+    @override
     def _after_delivery(self, node: PrintedNode) -> None:
         node.stage = DELIVERED
         node.bits = self._bits_of_others
@@ -347,10 +352,12 @@ class PrintedTCB(PrintedTCBDelivery):
                 del self._phantoms[origin]
                 self._update_stability(origin, (self._graph[dot] for dot in phantom.context if dot in self._graph))
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the sizes of the tables that must be empty when the group is idle."""
         return {**super().tables(), "phantoms": len(self._phantoms)}
 
+    @override
     def words(self) -> int:
         """Return the words of metadata, including the dot and the context of each queued phantom."""
         return super().words() + sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())

@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from sys import byteorder
-from typing import Final
+from typing import Final, override
 
 from causalcast.protocols.ordering.meter import Meter
 
@@ -61,6 +61,7 @@ class Lanes:
         self._unpack: Callable[[bytes], tuple[int, ...]] = layout.unpack
         self._head: Callable[[bytes], tuple[int, ...]] = struct.Struct(f"={size // 2}{_FORMATS[width]}").unpack_from
 
+    @override
     def __reduce__(self) -> tuple[type[Lanes], tuple[int, int]]:
         return Lanes, (self.size, self.width)
 

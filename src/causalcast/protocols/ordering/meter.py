@@ -1,5 +1,7 @@
 """A counter for the work that an ordering layer spends on delivery and stability decisions."""
 
+from typing import override
+
 
 class Meter:
     """A running count of operations: words of metadata that a delivery or stability decision looked at.
@@ -14,5 +16,6 @@ class Meter:
     def __init__(self) -> None:
         self.count = 0
 
+    @override
     def __reduce__(self) -> tuple[type[Meter], tuple[()]]:
         return Meter, ()

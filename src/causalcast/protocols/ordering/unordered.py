@@ -5,7 +5,7 @@ other members' messages, so no stack with this ordering promises P4. Per message
 count per member, and the counters above the first gap.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 import msgspec
 
@@ -22,6 +22,7 @@ class PlainMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag
     counter: int
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 

@@ -21,7 +21,7 @@ Departure from the thesis: a duplicate is recognised by its counter. The thesis 
 """
 
 from operator import gt
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import Message, ProtocolViolationError, Tag, UnsupportedByStackError
 from causalcast.protocols.dissemination import Direct
@@ -46,6 +46,7 @@ class VV(CBCAST):
         super().__init__(port, membership, dissemination)
         self._queue: list[VectorMessage] = []
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         """Deliver `message` and the messages that it unblocks, or queue it (algorithm 3, receive)."""
         if not isinstance(message, VectorMessage):
@@ -93,6 +94,7 @@ class VV(CBCAST):
     def _delivered_one(self, slot: int, tag: Tag) -> None:
         """Handle the delivery of a message from the member `slot`. This class has no stability, so it does nothing."""
 
+    @override
     def words(self) -> int:
         """Return the words of metadata: two version vectors, and each queued message's vectors and origin."""
         size = len(self._roster)
@@ -109,10 +111,12 @@ class VV(CBCAST):
         size = len(self._roster)
         return (1 + self._vectors) * size + (self._vectors * size + 1) * len(self._queue)
 
+    @override
     def entries(self, message: BroadcastMessage) -> int:
         """Return the total number of entries in the version vectors of `message`."""
         return self._vectors * super().entries(message)
 
+    @override
     def snapshot(self) -> bytes:
         """Raise `UnsupportedByStackError`, since the snapshot inherited from `CBCAST` would lack the delivery queue."""
         raise UnsupportedByStackError(f"{type(self).__name__} writes nothing down: it cannot recover")
@@ -124,6 +128,7 @@ class ClassicalVV(VV):
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TwoVectorMessage,)
     _vectors: ClassVar[int] = 2
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         """Send `payload` with the vector of what the middleware has delivered and of what the application has taken."""
         slot = self._my_slot
@@ -134,10 +139,12 @@ class ClassicalVV(VV):
         self._dissemination.broadcast(TwoVectorMessage(self._me, tuple(self._delivered), payload, seen))
         return tag
 
+    @override
     def _seen(self, message: VectorMessage) -> tuple[int, ...]:
         assert isinstance(message, TwoVectorMessage)
         return message.seen
 
+    @override
     def _check(self, message: VectorMessage) -> int:
         slot = super()._check(message)
         counts = message.counts

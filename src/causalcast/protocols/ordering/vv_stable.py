@@ -28,7 +28,7 @@ Departures from the thesis:
 
 from collections.abc import Sequence
 from operator import itemgetter
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import Delivered, Event, ProcessId, Tag
 from causalcast.protocols.dissemination import Direct
@@ -66,6 +66,7 @@ class StableVV(VV):
         self._deliveries = 0
         self._phantoms: dict[int, tuple[int, ...]] = {}
 
+    @override
     def broadcast(self, payload: bytes) -> Tag:
         """Broadcast `payload` with its version vector, which acknowledges all consumed messages and saves a phantom."""
         self._idle.spoke()
@@ -73,17 +74,20 @@ class StableVV(VV):
         self._delivered_one(self._my_slot, tag)
         return tag
 
+    @override
     def take(self, event: Event) -> None:
         """Record that the application has consumed `event`: advance its vector, and schedule an acknowledgement."""
         super().take(event)
         if isinstance(event, Delivered):
             self._idle.took()
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Acknowledge consumed messages with a phantom, unless a broadcast has done so since the timer was set."""
         if self._idle.must_speak(timer):
             self._dissemination.broadcast(VectorPhantom(self._me, tuple(self._taken)))
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         """Handle another member's message or phantom (acknowledgement)."""
         if not isinstance(message, VectorPhantom):
@@ -95,6 +99,7 @@ class StableVV(VV):
             self._phantoms[slot] = message.counts
             self._apply_phantom(slot)
 
+    @override
     def _delivered_one(self, slot: int, tag: Tag) -> None:
         """Update the stability matrix after the delivery of a message (Younes 2023, algorithm 7, updatestability)."""
         self._deliveries += 1
@@ -137,6 +142,7 @@ class StableVV(VV):
             minima.append((column, least))
         return minima
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the sizes of the tables that must be empty when the group is idle."""
         return {**super().tables(), "unstable": len(self._unstable), "phantoms": len(self._phantoms)}
@@ -146,16 +152,19 @@ class StableVV(VV):
         return self._stable[self._slots[origin]]
 
     @property
+    @override
     def unstable(self) -> int:
         """The number of this process's messages that are not causally stable yet."""
         return self._taken[self._my_slot] - self._stable[self._my_slot]
 
+    @override
     def words(self) -> int:
         """Return the words of metadata, including the matrix, its minima, queued phantoms and unstable tags."""
         size = len(self._roster)
         stable_map = sum(3 + size + 2 * len(tag.context) for _, tag in self._unstable.values())
         return super().words() + size * size + 2 * size + size * len(self._phantoms) + stable_map
 
+    @override
     def printed_words(self) -> int:
         """Return the words of metadata as Younes 2023 counts them, including the matrix and the unstable messages.
 
@@ -168,6 +177,7 @@ class StableVV(VV):
         """Return the number of unstable messages that `printed_words` counts, which the thesis calls K."""
         return len(self._unstable)
 
+    @override
     def entries(self, message: BroadcastMessage) -> int:
         """Return the total number of entries in the version vectors of `message`. A phantom has one vector."""
         return len(message.counts) if isinstance(message, VectorPhantom) else super().entries(message)

@@ -59,7 +59,7 @@ flooding at a few dozen messages a second.
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.overlay.history.identity import MessageId
@@ -176,6 +176,7 @@ class CPTCast(PRC):
 
     # ------------------------------------------------------------------ outgoing
 
+    @override
     def _pass_on(self, message: PathMessage, sender: ProcessId | None) -> None:
         """Put a new message on every safe link: as a payload, an announcement, or an acknowledgement."""
         name = (message.origin, message.counter)
@@ -229,6 +230,7 @@ class CPTCast(PRC):
                 eager.append(peer)
         return eager, lazy
 
+    @override
     def _pass_run_on(self, run: list[PathMessage], sender: ProcessId | None, port: RunPort) -> None:
         assert self._pruning is not None
         names = [(message.origin, message.counter) for message in run]
@@ -272,6 +274,7 @@ class CPTCast(PRC):
         elif names:
             self._batch(peer, names)
 
+    @override
     def _behind(self, peer: ProcessId, message: WireMessage) -> None:
         """Send a control message to `peer`, after all messages that are queued on that link."""
         if peer in self._waiting:
@@ -307,6 +310,7 @@ class CPTCast(PRC):
         del self._withheld[peer]
         self._unsaid.pop(peer, None)
 
+    @override
     def _has(self, sender: ProcessId, name: MessageId) -> None:
         """Take the message `name` out of the queue for `sender`, which has shown that it has the message."""
         queue = self._waiting.get(sender)
@@ -338,16 +342,19 @@ class CPTCast(PRC):
 
     # ------------------------------------------------------------------ incoming
 
+    @override
     def _arrived(self, sender: ProcessId, message: PathMessage) -> None:
         if sender in self._in:
             self._has(sender, (message.origin, message.counter))
             super()._arrived(sender, message)
 
     @property
+    @override
     def takes_runs(self) -> bool:
         is_changing = self._opening or self._incoming or self._bursts or self._ahead
         return self._aging and not is_changing and self._pruning is not None
 
+    @override
     def _count_run(
         self, sender: ProcessId, messages: Iterator[PathMessage], run: list[PathMessage]
     ) -> PathMessage | None:
@@ -364,6 +371,7 @@ class CPTCast(PRC):
             run.append(message)
         return None
 
+    @override
     def _again(self, sender: ProcessId, name: MessageId) -> None:
         """Remove the link from `sender` from the tree after a duplicate, if that message is allowed to prune."""
         prunes = self._pruning is None or name == self._pruning.leader
@@ -371,6 +379,7 @@ class CPTCast(PRC):
             self._lazy[sender] = None
             self._port.send((sender,), Prune())
 
+    @override
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
         """Expect a new message from the links that have neither brought nor announced it."""
         super()._expect(name, sender)
@@ -379,6 +388,7 @@ class CPTCast(PRC):
         for peer in self._missing.get(name, ()):
             self._came(peer, name)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle an acknowledgement, announcement, GRAFT or PRUNE; leave all else to `PRC`."""
         if type(message) is Ack:
@@ -423,6 +433,7 @@ class CPTCast(PRC):
                 if not links:
                     del expected[name]
 
+    @override
     def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
         super()._skipped(sender, end_of)
         for name in [name for name in self._missing if name[1] <= end_of(name[0])]:
@@ -461,6 +472,7 @@ class CPTCast(PRC):
 
     # ------------------------------------------------------------------ links and time
 
+    @override
     def _close_outgoing(self, peer: ProcessId) -> None:
         super()._close_outgoing(peer)
         self._waiting.pop(peer, None)
@@ -468,6 +480,7 @@ class CPTCast(PRC):
         self._unsaid.pop(peer, None)
         self._lazy.pop(peer, None)
 
+    @override
     def _forget_incoming(self, peer: ProcessId) -> None:
         super()._forget_incoming(peer)
         for announcers in self._missing.values():
@@ -479,10 +492,12 @@ class CPTCast(PRC):
                 if not asked:
                     del self._grafted[name]
 
+    @override
     def _opened(self, peer: ProcessId) -> Opening:
         self._lazy.pop(peer, None)
         return super()._opened(peer)
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Ask for a missing message, look for stuck links, or end a period of pruning; leave all else to `PRC`."""
         if timer == STUCK_TIMER:
@@ -525,9 +540,11 @@ class CPTCast(PRC):
         if self._waiting and self._stuck is None:
             self._watch()
 
+    @override
     def withheld_bytes(self, peer: ProcessId) -> int:
         return self._withheld.get(peer, 0)
 
+    @override
     def withheld_counts(self) -> dict[ProcessId, int]:
         return {peer: len(queue) for peer, queue in self._waiting.items()}
 
@@ -537,6 +554,7 @@ class CPTCast(PRC):
 
     standing = PRC.standing | {"lazy"}
 
+    @override
     def tables(self) -> dict[str, int]:
         return {
             **super().tables(),

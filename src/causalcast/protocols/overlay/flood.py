@@ -15,7 +15,7 @@ Departures from the print: a message does not go back to whom it came from; `rec
 grows.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
@@ -43,11 +43,13 @@ class Flood(Dissemination):
         self._seen = Seen()
         self._aging = False
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, PathMessage)
         self._new(message)
         self._port.send(self._neighbours.copy(), message)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Deliver and forward `message`, unless it is a duplicate."""
         if not isinstance(message, PathMessage) or message.counter < 1:
@@ -65,22 +67,27 @@ class Flood(Dissemination):
             self._port.set_timer(self._age_ns, AGE_TIMER)
         return self._seen.add(message.origin, message.counter)
 
+    @override
     def timer(self, timer: Timer) -> None:
         self._aging = self._seen.age()
         if self._aging and self._age_ns is not None:
             self._port.set_timer(self._age_ns, AGE_TIMER)
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         if peer not in self._neighbours:
             self._neighbours.append(peer)
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         if peer in self._neighbours:
             self._neighbours.remove(peer)
 
+    @override
     def knows(self, origin: ProcessId) -> bool:
         return self._seen.knows(origin)
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the number of entries in each internal table, by name."""
         return {"origins": len(self._seen)}

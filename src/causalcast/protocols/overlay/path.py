@@ -12,7 +12,7 @@ from the right order.
 
 from collections.abc import Mapping
 from itertools import count, repeat
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import (
     Delivered,
@@ -38,6 +38,7 @@ class PathMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=
     counter: int
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
@@ -64,6 +65,7 @@ class Path(Ordering):
         self.rosters: Mapping[ProcessId, Roster] = {}
         """By origin, the `RunRoster` for its tags. A host sets this if two processes can have the same name."""
 
+    @override
     def start(self) -> None:
         """Do nothing, since this layer needs no start-up."""
 
@@ -77,6 +79,7 @@ class Path(Ordering):
         check_topic(topic)
         self._port.announce(Unsubscribed(topic))
 
+    @override
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         """Send `payload`; raises `TopicError`, and `NotAMemberError` before the join is complete."""
         self._membership.check_member()
@@ -115,6 +118,7 @@ class Path(Ordering):
             for each in run
         ]
 
+    @override
     def receive(self, message: BroadcastMessage) -> None:
         """Deliver `message` at once, since the dissemination layer has already ordered it and removed duplicates."""
         if not isinstance(message, PathMessage) or message.counter < 1:
@@ -123,21 +127,26 @@ class Path(Ordering):
         tag = Tag(message.origin, message.counter, (), (), roster)
         self._port.deliver(Message(message.payload, tag, message.topic if type(message) is LabelledMessage else ""))
 
+    @override
     def take(self, event: Event) -> None:
         """Do nothing, since the order does not depend on which events the application has consumed."""
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Do nothing, since this layer sets no timers."""
 
+    @override
     def pending(self, origin: ProcessId) -> int:
         """Return 0, since this layer holds back no message."""
         return 0
 
+    @override
     def entries(self, message: BroadcastMessage) -> int:
         """Return 0, since a message carries no metadata about other messages."""
         return 0
 
     @property
+    @override
     def unstable(self) -> int:
         """Always 0, since this ordering does not track causal stability."""
         return 0

@@ -34,7 +34,7 @@ broadcast; the pong goes straight back. Departures from the print:
 """
 
 from collections.abc import Iterator
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import ProcessId, UnsupportedByStackError
 from causalcast.protocols.overlay.history.retention import DEFAULT_RETENTION, Retention
@@ -79,24 +79,29 @@ class PC(SafeLinks):
         self._max_size = max_size
         self._max_attempts = max_retry + 1
 
+    @override
     def _find_way(self, peer: ProcessId, opening: Opening) -> bool:
         if self._printed:
             return self._try_known_way(peer, opening) or self._search(peer, opening, floods=True)
         return super()._find_way(peer, opening)
 
+    @override
     def _arrived(self, sender: ProcessId, message: PathMessage) -> None:
         if message.origin != self._port.name and message.counter > self._ledger.count(message.origin):
             self._deliver(message, sender)
 
+    @override
     def _pass_on(self, message: PathMessage, sender: ProcessId | None) -> None:
         others = self._safe_but(sender)
         if others:
             self._port.send(others, message)
 
     @property
+    @override
     def takes_runs(self) -> bool:
         return self._aging and not self._opening
 
+    @override
     def _count_run(
         self, sender: ProcessId, messages: Iterator[PathMessage], run: list[PathMessage]
     ) -> PathMessage | None:
@@ -114,17 +119,21 @@ class PC(SafeLinks):
             run.append(message)
         return None
 
+    @override
     def _pass_run_on(self, run: list[PathMessage], sender: ProcessId | None, port: RunPort) -> None:
         if others := self._safe_but(sender):
             port.send_run(others, run)
 
+    @override
     def _begin(self, peer: ProcessId, opening: Opening, path: tuple[ProcessId, ...]) -> None:
         opening.buffer = []
         self._behind(path[1], Along("ping", opening.number, self._port.name, path))
 
+    @override
     def _control(self, message: Along) -> None:
         self._port.send((message.opener,), Pong(message.number))
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle an application message or a pong, and pass any other control message to `SafeLinks`."""
         if (type(message) is PathMessage or type(message) is LabelledMessage) and message.counter > 0:

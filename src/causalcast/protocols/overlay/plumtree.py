@@ -25,7 +25,7 @@ backlog of a new neighbour in parts that no frame limit minds. Unless `printed`,
 message alone (see `pruning`), and what is announced over a link of the tree is asked for at once.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination, Membership
@@ -108,11 +108,13 @@ class Plumtree(Dissemination):
         self._periods = 0
         """The retention periods begun since this process last had no message to remember; 0 while it has none."""
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         name = identity(message)
         self._leads(name)
         self._pass_on(name, message, None)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle an application message, an announcement (IHAVE), a GRAFT or a PRUNE from `sender`."""
         match message:
@@ -174,6 +176,7 @@ class Plumtree(Dissemination):
             elif sender not in announcers:
                 announcers.append(sender)
 
+    @override
     def timer(self, timer: Timer) -> None:
         if timer == KEEP_TIMER:
             self._age()
@@ -197,6 +200,7 @@ class Plumtree(Dissemination):
         self._port.send((peer,), Graft(*name))
         self._port.set_timer(self._timeout_ns // 2 if announcers else self._timeout_ns, (MISSING_TIMER, name))
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         """Put the new neighbour into the tree, and announce to it the messages that it may have missed."""
         self._lazy.pop(peer, None)
@@ -205,6 +209,7 @@ class Plumtree(Dissemination):
         for start in range(0, len(backlog), ANNOUNCED_AT_ONCE):
             self._port.send((peer,), IHave(backlog[start : start + ANNOUNCED_AT_ONCE]))
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         self._eager.pop(peer, None)
         self._lazy.pop(peer, None)
@@ -239,9 +244,11 @@ class Plumtree(Dissemination):
         """Whether `peer` is sent payloads, not announcements."""
         return peer in self._eager
 
+    @override
     def knows(self, origin: ProcessId) -> bool:
         return self._seen.knows(origin)
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the number of entries in each internal table, by name."""
         return {"origins": len(self._seen), "kept": len(self._kept), "missing": len(self._missing)}

@@ -39,7 +39,7 @@ number; REDISCOVERY goes straight to the opener; B_beta travels message by messa
 """
 
 from collections.abc import Callable
-from typing import ClassVar
+from typing import ClassVar, override
 
 import msgspec
 
@@ -125,6 +125,7 @@ class PRC(SafeLinks):
 
     # ------------------------------------------------------------------ messages
 
+    @override
     def _arrived(self, sender: ProcessId, message: PathMessage) -> None:
         """Deliver a message that no link is expected to bring, and tick off any other as a duplicate."""
         if sender not in self._in:
@@ -174,10 +175,12 @@ class PRC(SafeLinks):
         for incoming in self._incoming.values():
             (incoming.before if incoming.since is None else incoming.since)[name] = None
 
+    @override
     def broadcast(self, message: PathMessage) -> None:  # type: ignore[override] # path stacks carry no others
         self._expect((message.origin, message.counter), None)
         super().broadcast(message)
 
+    @override
     def _pass_on(self, message: PathMessage, sender: ProcessId | None) -> None:
         spared = None if self._echoes else sender
         others = self._lacking(message, spared)
@@ -201,6 +204,7 @@ class PRC(SafeLinks):
                     del self._ahead[peer]
         return others
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message, an acknowledgement or the start of a link, and pass other frames to `SafeLinks`."""
         # Avoid `match` here, since its class patterns would cost more than the handling of a duplicate.
@@ -214,6 +218,7 @@ class PRC(SafeLinks):
         else:
             super().receive(sender, message)
 
+    @override
     def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
         for name in [name for name in self._expected if name[1] <= end_of(name[0])]:
             self._came(sender, name)
@@ -227,18 +232,22 @@ class PRC(SafeLinks):
 
     # ------------------------------------------------------------------ links
 
+    @override
     def _find_way(self, peer: ProcessId, opening: Opening) -> bool:
         if not self._discovers and super()._find_way(peer, opening):
             return True
         is_worth_it = self._discovers or self._searches.pays(self._ledger.origins)
         return is_worth_it and opening.attempts <= MAX_WAYS and self._search(peer, opening, floods=self._discovers)
 
+    @override
     def _begin(self, peer: ProcessId, opening: Opening, path: tuple[ProcessId, ...]) -> None:
         self._along(Along("alpha", opening.number, self._port.name, path))
 
+    @override
     def _carries(self, sender: ProcessId) -> bool:
         return sender in self._in
 
+    @override
     def _control(self, message: Along) -> None:
         if message.kind in ("alpha", "pi"):
             self._from_opener(message)
@@ -295,10 +304,12 @@ class PRC(SafeLinks):
         if burst:
             self._bursts[sender] = Burst(burst, incoming.before)
 
+    @override
     def _will_receive(self, peer: ProcessId, number: int) -> None:
         self._forget_incoming(peer)
         self._incoming[peer] = Incoming(number, {}, {})
 
+    @override
     def _catch_up(
         self, peer: ProcessId, number: int, messages: list[PathMessage], counts: tuple[tuple[str, int], ...]
     ) -> None:
@@ -307,13 +318,16 @@ class PRC(SafeLinks):
             self._ahead[peer] = ahead
         self._start_link(peer, number, messages)
 
+    @override
     def _at_once(self, peer: ProcessId) -> None:
         self._in[peer] = 0
 
+    @override
     def _forget(self, peer: ProcessId) -> None:
         super()._forget(peer)
         self._forget_incoming(peer)
 
+    @override
     def _close_outgoing(self, peer: ProcessId) -> None:
         super()._close_outgoing(peer)
         self._ahead.pop(peer, None)
@@ -327,6 +341,7 @@ class PRC(SafeLinks):
 
     standing = SafeLinks.standing | {"in"}
 
+    @override
     def tables(self) -> dict[str, int]:
         buffered = sum(len(incoming.before) + len(incoming.since or ()) for incoming in self._incoming.values())
         return {

@@ -39,7 +39,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, ClassVar, Final, Protocol
+from typing import TYPE_CHECKING, ClassVar, Final, Protocol, override
 
 import msgspec
 
@@ -421,6 +421,7 @@ class SafeLinks(Dissemination):
 
     # ------------------------------------------------------------------ messages
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, PathMessage)
         if self._safe or self._opening:
@@ -493,6 +494,7 @@ class SafeLinks(Dissemination):
         for peer in full or ():
             self._attempt(peer)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle an application message, or a control message that serves to make a link safe."""
         match message:
@@ -584,6 +586,7 @@ class SafeLinks(Dissemination):
 
     # ------------------------------------------------------------------ neighbours
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         membership = self._membership
         self._forget(peer)
@@ -603,6 +606,7 @@ class SafeLinks(Dissemination):
         self._opening[peer] = Opening(membership.route)
         self._attempt(peer)
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         self._forget(peer)
 
@@ -831,6 +835,7 @@ class SafeLinks(Dissemination):
             self._aging = True
             self._port.set_timer(self._retention.period_ns, AGE_TIMER)
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Handle a timer: retry a link handshake that timed out, expire old searches, or end a retention period."""
         if timer == AGE_TIMER:
@@ -844,6 +849,7 @@ class SafeLinks(Dissemination):
 
     standing: ClassVar[frozenset[str]] = frozenset({"safe", "dormant"})
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the table sizes. `safe` and `opening` count links, and `buffered` the messages for opening links."""
         buffered = sum(len(opening.buffer or ()) for opening in self._opening.values())
@@ -880,6 +886,7 @@ class SafeLinks(Dissemination):
         """How many messages of `origin` are delivered here or count as delivered."""
         return self._ledger.count(origin)
 
+    @override
     def knows(self, origin: ProcessId) -> bool:
         return self._ledger.count(origin) > 0
 

@@ -26,7 +26,7 @@ Departures from the thesis; `docs/research/errata.md` has the reasons:
 """
 
 from collections.abc import Iterable, Sequence
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import MembershipChanged, NotAMemberError, ProcessId, Roster
 from causalcast.protocols.layers import Membership
@@ -160,6 +160,7 @@ class DotMembership(Membership):
         """The epoch of the latest stable `ForgetDot`, which removes former members from vectors."""
 
     @property
+    @override
     def neighbours(self) -> Sequence[ProcessId]:
         """The members to which this process sends its broadcasts."""
         return self.members.neighbours
@@ -185,12 +186,14 @@ class DotMembership(Membership):
 
     # ------------------------------------------------------------------ what the host asks
 
+    @override
     def join(self, contact: ProcessId) -> None:
         """Ask the member `contact` to admit this process; see `Process.join`."""
         self.members.state = JOINING
         self.members.is_steady = False
         self.joins.ask(contact)
 
+    @override
     def leave(self, absent: Sequence[ProcessId] = ()) -> None:
         """Begin to leave the group; see `Process.leave` and `LeaveDot.absent`.
 
@@ -216,6 +219,7 @@ class DotMembership(Membership):
         """Begin to evict `peer`, which has shut down permanently without leaving, and has announced so on its links."""
         self.suspect(peer, may_wait=True)
 
+    @override
     def suspect(self, peer: ProcessId, *, may_wait: bool = False) -> None:
         """Begin to evict `peer`; see `Process.suspect` and `Evictions.begin`.
 
@@ -241,6 +245,7 @@ class DotMembership(Membership):
         if self.votes.cast(against):
             self.ordering.finish_step()
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Handle the timer for delayed eviction reports or the repair timer; see `Layer.timer`."""
         if timer == REPORT_TIMER:
@@ -286,6 +291,7 @@ class DotMembership(Membership):
 
     # ------------------------------------------------------------------ what arrives
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message that is neither a dot nor a phantom. Raises `ProtocolViolationError`."""
         state = self.members.state
@@ -548,6 +554,7 @@ class DotMembership(Membership):
             self.repair.restore(state.repair)
         members.route()
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the sizes of the membership layer's tables; see `Membership.tables`."""
         return {

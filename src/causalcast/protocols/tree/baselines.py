@@ -12,7 +12,7 @@ To simulate a baseline, name it as `causalcast.protocols.tree.baselines:GROUP_VE
 from abc import abstractmethod
 from collections import deque
 from functools import partial
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, Roster
 from causalcast.protocols.layers import Dissemination
@@ -67,11 +67,13 @@ class DeltaNeighbourhood(AlongEdges):
         self._open: dict[ProcessId, tuple[ProcessId, int]] = {}
         """For each origin's in-flight message: the upstream neighbour, and the number of missing acknowledgements."""
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
         self._outbox.append(message)
         self._publish()
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         if isinstance(message, Copy):
             self.upward(message)
@@ -100,6 +102,7 @@ class DelayedDelivery(AlongEdges):
         self._waiting: list[Copy] = []
         self._counts: dict[Row, int] = {}
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         assert isinstance(message, Copy)
         self._forward(sender, message)
@@ -108,6 +111,7 @@ class DelayedDelivery(AlongEdges):
             self._waiting.remove(ready)
             self.upward(ready)
 
+    @override
     def tables(self) -> dict[str, int]:
         """The number of counters that this node keeps: one for each sender and topic."""
         return {"counters": len(self._counts)}
@@ -135,6 +139,7 @@ class GroupVectors(DelayedDelivery):
         super().__init__(port, tree)
         self._last: dict[str, dict[Row, int]] = {}
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
         last = self._last.get(message.topic, {})
@@ -143,6 +148,7 @@ class GroupVectors(DelayedDelivery):
         self._last[message.topic] = dict(self._counts)
         self._forward("", VectorCopy(message.origin, message.topic, message.counter, message.payload, changed))
 
+    @override
     def _accept(self, copy: Copy) -> bool:
         assert isinstance(copy, VectorCopy)
         counts = self._counts
@@ -176,6 +182,7 @@ class CausalBarriers(DelayedDelivery):
         self._scopes: dict[str, int] = {}
         self._me = 1 << tree.slots[port.name]
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the number of counters, and of barrier entries: one for each destination of each barrier message."""
         return super().tables() | {"barriers": sum(nodes.bit_count() for nodes in self._barriers.values())}
@@ -187,6 +194,7 @@ class CausalBarriers(DelayedDelivery):
             self._scopes[topic] = sum(1 << slots[name] for name in paths if not hops_to_scope(paths[name], topic))
         return self._scopes[topic]
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
         size = len(self._tree.slots) // 8 + 1
@@ -195,6 +203,7 @@ class CausalBarriers(DelayedDelivery):
         self._accept(copy)
         self._forward("", copy)
 
+    @override
     def _accept(self, copy: Copy) -> bool:
         assert isinstance(copy, BarrierCopy)
         counts = self._counts

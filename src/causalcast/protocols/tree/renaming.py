@@ -22,7 +22,7 @@ leaves out garbage collection, and so does this module: a node keeps every messa
 """
 
 from dataclasses import dataclass, field
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.layers import Dissemination
@@ -59,11 +59,13 @@ class SuspectingTree(WholeTree):
 
     above: Renaming
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         if peer in self.view.near and peer not in self.view.suspects:
             self.view.suspects.append(peer)
             self.above.start()
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         if peer in self.view.suspects:
             self.view.suspects.remove(peer)
@@ -93,6 +95,7 @@ class Renaming(Dissemination):
         """The active connections, each with the safety neighbourhood of its other end."""
         self._targets: dict[tuple[ProcessId, str], list[ProcessId]] = {}
 
+    @override
     def start(self) -> None:
         """Recompute the active connections, and retransmit the messages that each has not been sent."""
         view = self._tree.view
@@ -106,10 +109,12 @@ class Renaming(Dissemination):
         for entry in self._forwarded:
             self._transmit(entry)
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, Copy)
         self._forward(self._port.name, Renamed(message, {}, {}, 0))
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         assert isinstance(message, Renamed)
         self._buffer.append((sender, message))
@@ -186,6 +191,7 @@ class Renaming(Dissemination):
                 dependencies = {source: row for source, row in message.dependencies.items() if source in around}
                 self._port.send((target,), Renamed(message.copy, identifiers, dependencies, hops))
 
+    @override
     def tables(self) -> dict[str, int]:
         return {"past": sum(map(len, self._past.values())), "sent": len(self._forwarded), "buffer": len(self._buffer)}
 

@@ -9,7 +9,7 @@ from functools import cached_property, lru_cache
 from hashlib import blake2b
 from itertools import repeat
 from operator import attrgetter, itemgetter
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast, override
 
 from causalcast.model import Message, ProcessId, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.port import BroadcastMessage, CarriedMessage, WireMessage
@@ -124,6 +124,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
         beside["_message"] = made
         return made
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [
             CarriedMessage(each.origin, each.counter, len(each.payload), each.topic) for each in (self, *self.earlier)

@@ -5,7 +5,7 @@ that one layer, and keep no state.
 """
 
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Protocol, cast
+from typing import ClassVar, Protocol, cast, override
 
 from causalcast.model import Event, ProcessId, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.layers import Dissemination, Membership
@@ -102,23 +102,29 @@ class TopicProcess(StackProcess):
     def _layer(self) -> TopicLayer:
         return cast("TopicOrdering", self.ordering).topics
 
+    @override
     def broadcast(self, payload: bytes, topic: str = "") -> Tag:
         return self._publish(topic, payload)
 
     @property
+    @override
     def receiver(self) -> Callable[[ProcessId, WireMessage], None]:
         alone = self._topics is None and set(self._receivers.values()) == {self.dissemination.receive}
         return self.dissemination.receive if alone else self.receive
 
+    @override
     def take(self, event: Event) -> None:
         self._taken(event)
 
+    @override
     def subscribe(self, topic: str) -> None:
         self._layer.subscribe(topic)
 
+    @override
     def unsubscribe(self, topic: str) -> None:
         self._layer.unsubscribe(topic)
 
+    @override
     def preset(self, topic: str, subscribers: Sequence[ProcessId]) -> None:
         self._layer.preset(topic, subscribers)
 
@@ -126,6 +132,7 @@ class TopicProcess(StackProcess):
 class TopicStack(Stack):
     """The registry entry of a protocol whose dissemination layer handles topics and causal order itself."""
 
+    @override
     def of_topic(self, port: Port, roster: Roster) -> StackProcess:
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)

@@ -27,7 +27,7 @@ Nothing waits for that; it doubles the load on the send queues, which the experi
 import zlib
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import ClassVar
+from typing import ClassVar, override
 
 from causalcast.model import (
     Delivered,
@@ -62,6 +62,7 @@ class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):
     """The message's number on the link that it comes over, counted for each topic."""
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)] if self.kind == PUB else []
 
@@ -237,6 +238,7 @@ class SRPT(Dissemination):
         copy = Routed(routed.kind, routed.origin, routed.topic, routed.counter, number, routed.payload)
         self._port.send((self._membership.roster.names[slot],), copy)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message from `sender` in link order. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
@@ -342,6 +344,7 @@ class SRPT(Dissemination):
         elif own:
             self._port.announce(Unsubscribed(routed.topic))
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the size of each table that must be empty when the protocol is idle."""
         return {"queued": sum(len(topic.queued) + len(topic.unacked) for topic in self._topics.values())}

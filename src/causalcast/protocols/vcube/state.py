@@ -9,7 +9,7 @@ messages refer to these numbers.
 """
 
 from collections import deque
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 
@@ -281,6 +281,7 @@ class CubeProcess(StackProcess):
     def _cube_state(self) -> type[CubeState]:
         return DiagnosisState if isinstance(self.membership, DiagnosedVCube) else CubeState
 
+    @override
     def snapshot(self) -> bytes:
         ordering = self.ordering
         order: object = ordering.snapshot() if isinstance(ordering, TCB) else None
@@ -289,6 +290,7 @@ class CubeProcess(StackProcess):
         cube = _read(self._cube_state, self.membership)
         return msgspec.msgpack.encode((cube, _read_dissemination(self.dissemination), order))
 
+    @override
     def restore(self, snapshot: bytes) -> None:
         cube, dissemination, order = msgspec.msgpack.decode(snapshot, type=tuple[msgspec.Raw, msgspec.Raw, msgspec.Raw])
         _write(msgspec.msgpack.decode(cube, type=self._cube_state), self.membership)
@@ -307,12 +309,15 @@ class CubeTopicProcess(CubeProcess, TopicProcess):
 
     dissemination: VCubePS
 
+    @override
     def has_subscription(self, topic: str) -> bool:
         return self.dissemination.has_subscription(topic)
 
+    @override
     def is_subscribing(self, topic: str) -> bool:
         return self.dissemination.is_subscribing(topic)
 
+    @override
     def subscribing(self) -> dict[str, tuple[ProcessId, ...]]:
         return self.dissemination.subscribing()
 
@@ -320,6 +325,7 @@ class CubeTopicProcess(CubeProcess, TopicProcess):
 class CubeStack(Stack):
     """A VCube stack that can be deployed: its members recover, and keep few connections."""
 
+    @override
     def of_topic(self, port: Port, roster: Roster) -> StackProcess:
         membership = self.membership(port, roster)
         dissemination = self.dissemination(port, membership)

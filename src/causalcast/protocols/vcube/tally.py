@@ -3,6 +3,8 @@
 `VCubePS` increments them, and the laboratory's probes read them. They influence no decision, and are not stored.
 """
 
+from typing import override
+
 from causalcast.protocols.vcube.topology.waves import SentTally
 
 
@@ -25,6 +27,7 @@ class PubSubTally:
         self.barriers: dict[int, int] = {}
         """A histogram of publications by the size of their causal barrier (figure 5.9)."""
 
+    @override
     def __reduce__(self) -> tuple[type[PubSubTally], tuple[SentTally]]:
         return PubSubTally, (self.sent,)
 

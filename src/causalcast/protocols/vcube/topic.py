@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import islice
 from operator import attrgetter, lt
-from typing import Any, Final
+from typing import Any, Final, override
 
 from causalcast.model import ProcessId, Tag
 from causalcast.protocols.vcube.incarnations import SLOT_MASK, Counters, is_notice
@@ -174,6 +174,7 @@ class PubSubTopic:
         self._firsts: tuple[int, ...] | None = None
         self._firsts_of = 0
 
+    @override
     def __getstate__(self) -> tuple[None, dict[str, Any]]:
         """Return the state in canonical form, with deferred barrier updates applied, so that equal topics match."""
         self._settle()

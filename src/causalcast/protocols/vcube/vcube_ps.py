@@ -44,7 +44,7 @@ publication.
 
 from collections.abc import Sequence
 from itertools import count, islice, repeat
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import (
     Delivered,
@@ -220,6 +220,7 @@ class VCubePS(Dissemination):
             self.table.new(name, view)
             self._port.announce(Subscribed(name))
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the sizes of the tables that must be empty when idle and, under a budget, of the retained data."""
         sizes = {"waves": len(self.waves.active)}
@@ -494,6 +495,7 @@ class VCubePS(Dissemination):
 
     # ------------------------------------------------------------------ received waves (HANDLE_RECEIVED_MSG)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Dispatch a wire message from `sender` by its type. Raises `ProtocolViolationError` if it is invalid."""
         membership = self._membership
@@ -778,6 +780,7 @@ class VCubePS(Dissemination):
 
     # ------------------------------------------------------------------ suspicions and new incarnations
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         slot = self._membership.roster.slot(peer)
         for topic in self.table.all():
@@ -788,6 +791,7 @@ class VCubePS(Dissemination):
             self.heirs.offer(topic, 1 << slot)
             self.catch_up.look_for_lost(topic)
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         slot = self._membership.roster.slot(peer)
         for topic in self.table.all():

@@ -1,7 +1,7 @@
 """This module parses and prints addresses of the form `host:port`."""
 
 import ipaddress
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from causalcast.model import CausalcastError
 
@@ -16,6 +16,7 @@ class Address(NamedTuple):
     host: str
     port: int
 
+    @override
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

@@ -6,7 +6,7 @@ of `portable`, so they are the same on every machine.
 
 from math import floor, sqrt
 from random import Random
-from typing import ClassVar, Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias, override
 
 import msgspec
 
@@ -42,9 +42,11 @@ class Constant(Model, frozen=True, tag="constant"):
     def __post_init__(self) -> None:
         _require(self.delay_ns >= 0, f"a constant time of {self.delay_ns} ns is negative")
 
+    @override
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         return _nearest(self.delay_ns, tick_ns)
 
+    @override
     def draw_many(self, random: Random, tick_ns: int, count: int) -> list[int]:
         return [_nearest(self.delay_ns, tick_ns)] * count
 
@@ -58,11 +60,13 @@ class Uniform(Model, frozen=True, tag="uniform"):
     def __post_init__(self) -> None:
         _require(0 <= self.low_ns <= self.high_ns, f"no times lie from {self.low_ns} to {self.high_ns} ns")
 
+    @override
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         first = -(-self.low_ns // tick_ns)
         choices = max(self.high_ns // tick_ns - first, 0) + 1
         return (first + floor(choices * random.random())) * tick_ns
 
+    @override
     def draw_many(self, random: Random, tick_ns: int, count: int) -> list[int]:
         first = -(-self.low_ns // tick_ns)
         choices = self.high_ns // tick_ns - first + 1  # 0 if no multiple lies between, which also draws `first`
@@ -91,6 +95,7 @@ class Normal(Model, frozen=True, tag="normal"):
             f"a normal time of {self.mean_ns} ns with deviation {self.deviation_ns} ns has a negative parameter",
         )
 
+    @override
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         while True:
             first = random.random()
@@ -114,6 +119,7 @@ class Weibull(Model, frozen=True, tag="weibull"):
             f"not {self.baseline_ns}, {self.scale:g} and {self.shape:g}",
         )
 
+    @override
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         exponential = -ln(1.0 - random.random())
         sample = sqrt(exponential) if self.shape == 2 else _root(exponential, self.shape)
@@ -135,6 +141,7 @@ class Exponential(Model, frozen=True, tag="exponential"):
             f"an exponential time needs a mean of at least 0 and a limit above 0, not {self.mean_ns} and {self.limit}",
         )
 
+    @override
     def draw(self, random: Random, tick_ns: int = 1) -> int:
         return _nearest(min(-ln(1.0 - random.random()), self.limit) * self.mean_ns, tick_ns)
 

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 MOST_OUTCOMES: Final = 720
 """Combinations of draws that are followed in one step: all orders of six."""
@@ -46,10 +46,12 @@ class Draws(random.Random):
     seeded = False
     """Whether any outcome came from the seed."""
 
+    @override
     def random(self) -> float:
         self.seeded = True
         return super().random()
 
+    @override
     def getrandbits(self, k: int, /) -> int:
         self.seeded = True
         return super().getrandbits(k)

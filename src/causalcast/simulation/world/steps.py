@@ -1,7 +1,7 @@
 """The steps that a schedule is made of, and what applications see of them."""
 
 from functools import lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, override
 
 from causalcast.model import Dot, Gap, ProcessId, Tag
 from causalcast.protocols import Timer
@@ -14,6 +14,7 @@ class TopicDot(NamedTuple):
     counter: int
     topic: str
 
+    @override
     def __str__(self) -> str:
         return f"{self.origin}:{self.counter}@{self.topic}"
 

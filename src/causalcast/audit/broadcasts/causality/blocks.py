@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 import numpy as np
 from numpy.typing import NDArray
@@ -168,6 +168,7 @@ class BlockedPast:
             stage = partial(_compute, self._schedule, engine.folder)
             self._stored = engine.run(f"Computing the clock in {len(self._blocks)} blocks", stage, self._blocks).results
 
+    @override
     def __getstate__(self) -> dict[str, Any]:
         return self.__dict__ | {"_mapped": {}}
 

@@ -7,7 +7,7 @@ number.
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, override
 
 import numpy as np
 from numpy.typing import NDArray
@@ -194,9 +194,11 @@ class TopicClocks(Mapping[str, TopicClock]):
         self._names = sorted(plain.flat.number.keys() | built.keys())
         self._made: dict[str, TopicClock] = {}
 
+    @override
     def __getstate__(self) -> dict[str, Any]:
         return self.__dict__ | {"_made": {}}
 
+    @override
     def __getitem__(self, topic: str) -> TopicClock:
         found = self._built.get(topic) or self._made.get(topic)
         if found is None:
@@ -204,12 +206,15 @@ class TopicClocks(Mapping[str, TopicClock]):
             self._made[topic] = found
         return found
 
+    @override
     def __contains__(self, topic: object) -> bool:
         return topic in self._built or topic in self._plain.flat.number
 
+    @override
     def __iter__(self) -> Iterator[str]:
         return iter(self._names)
 
+    @override
     def __len__(self) -> int:
         return len(self._names)
 

@@ -6,6 +6,7 @@ sections, so the columns of all sections stand one behind the other, and nothing
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import override
 
 import numpy as np
 from numpy.typing import NDArray
@@ -138,12 +139,15 @@ class SectionsByTopic[Section](Mapping[str, Section]):
             self._numbers = dict(zip(words, range(self._first, self._first + len(words)), strict=True))
         return self._numbers
 
+    @override
     def __getitem__(self, topic: str) -> Section:
         return self._make(self.sections[topic])
 
+    @override
     def __iter__(self) -> Iterator[str]:
         return iter(self.sections)
 
+    @override
     def __len__(self) -> int:
         return int(self._codes.size)
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, override
 
 import numpy as np
 import pyarrow as pa
@@ -49,6 +49,7 @@ class SourceLine(NamedTuple):
     id: str | None = None
     topic: str | None = None
 
+    @override
     def __str__(self) -> str:
         return f"{self.file}:{self.line}"
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.overlay.history.identity import MessageId
@@ -42,12 +42,15 @@ class ArchivingLedger(Ledger):
         super().__init__(replace(retention, dormant=sys.maxsize))
         self.archive = archive
 
+    @override
     def count(self, origin: ProcessId) -> int:
         return self.recent.get(origin) or self._old.get(origin) or self.archive.count(origin)
 
+    @override
     def is_already_counted(self, origin: ProcessId, counter: int) -> bool:
         return counter <= (self.recent.get(origin) or self.count(origin))
 
+    @override
     def dormant(self) -> tuple[MessageId, ...]:
         """Return the message counts of all long-silent (dormant) origins. This costs O(origins)."""
         return tuple(each for each in self.archive.items() if not self._is_active(each[0]))
@@ -72,26 +75,31 @@ class ArchivingLedger(Ledger):
                 del theirs[origin]
         return tuple((theirs | listed).items())
 
+    @override
     def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
         self.archive.merge(dormant)
         for origin, counter in counts:
             # Activate even an origin whose count is already archived, since a joiner gets its messages to keep.
             self.jump(origin, max(counter, self.count(origin)))
 
+    @override
     def tables(self) -> dict[str, int]:
         return super().tables() | {"dormant": len(self.archive)}
 
     def _is_active(self, origin: ProcessId) -> bool:
         return origin in self.recent or origin in self._old
 
+    @override
     def _count_skipped(self, ends: dict[ProcessId, int]) -> None:
         if len(ends) <= LISTED_ORIGINS:
             self.take_over(ends.items())
         else:
             self.take_over([each for each in ends.items() if self._is_active(each[0])], ends.items())
 
+    @override
     def _dormant_to_compare(self, theirs: dict[ProcessId, int]) -> Iterable[MessageId]:
         return ((origin, self.archive.count(origin)) for origin in theirs if not self._is_active(origin))
 
+    @override
     def _make_dormant(self, counts: dict[ProcessId, int]) -> None:
         self.archive.assign(counts.items())

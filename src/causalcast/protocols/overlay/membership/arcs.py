@@ -14,7 +14,7 @@ again.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.overlay.membership.partial_view import Overlay, SeekingSchedule, without_loops
@@ -178,14 +178,17 @@ class Arcs(Overlay):
 
     # ------------------------------------------------------------------ coming and going
 
+    @override
     def start(self) -> None:
         """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
             self._port.set_timer(1 + int(self._port.random.random() * self.parameters.round_ns), ROUND_TIMER)
 
+    @override
     def rest(self) -> None:
         self._awake = False
 
+    @override
     def adopt(
         self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
     ) -> None:
@@ -196,12 +199,14 @@ class Arcs(Overlay):
         for peer in anybody(LOST):
             self._hear(peer)
 
+    @override
     def join(self, contact: ProcessId) -> None:
         self.member = False
         self._contact = contact
         self._port.connect(contact)
         self._port.send((contact,), Join())
 
+    @override
     def leave(self) -> None:
         peers = tuple(self._neighbours)
         self._port.send(peers, Leave())
@@ -214,16 +219,19 @@ class Arcs(Overlay):
         self._contact = None
         self._retire()
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         if peer in self._neighbours or peer == self._contact:
             self._port.disconnect(peer)
             self.link_down(peer)
 
+    @override
     def switch_neighbour(self, peer: ProcessId) -> None:
         if peer in self._neighbours:
             self._port.disconnect(peer)
             self._gone(peer)
 
+    @override
     def link_down(self, peer: ProcessId) -> None:
         if peer == self._contact:
             self._port.set_timer(JOIN_AGAIN_NS, JOIN_TIMER)
@@ -265,6 +273,7 @@ class Arcs(Overlay):
         known = dict.fromkeys((*self._lost, *self._heard, *self._reserve))
         self._port.send([name for name in known if name not in self._neighbours], Meet(False))
 
+    @override
     def meet(self, peer: ProcessId) -> None:
         if self.member and peer not in self._neighbours:
             self._resume_rounds()
@@ -272,6 +281,7 @@ class Arcs(Overlay):
 
     # ------------------------------------------------------------------ messages
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message of the membership."""
         match message:
@@ -464,6 +474,7 @@ class Arcs(Overlay):
         if self.uses_socket_rules:
             self._port.cancel_timer(REPLY_TIMER)
 
+    @override
     def _down(self, peer: ProcessId) -> None:
         super()._down(peer)
         # The partner will not reply, so end the exchange. Without `uses_socket_rules`, the next round
@@ -487,6 +498,7 @@ class Arcs(Overlay):
 
     # ------------------------------------------------------------------ time
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Handle a timer: an exchange round, the expiry of an unused link, a join retry, or an overdue reply."""
         if timer == ROUND_TIMER:
@@ -556,6 +568,7 @@ class Arcs(Overlay):
 
     standing = Overlay.standing | {"arcs", "theirs", "heard"}
 
+    @override
     def tables(self) -> dict[str, int]:
         return {
             **super().tables(),

@@ -18,6 +18,7 @@ from the peers that have arcs to it.
 """
 
 from collections.abc import Sequence
+from typing import override
 
 from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.arcs import ArcParameters, Arcs
@@ -33,9 +34,11 @@ class Cyclon(Arcs):
         super().__init__(port, parameters or ArcParameters(), roster.group)
         self._view: dict[ProcessId, None] = {}
 
+    @override
     def _arcs(self) -> Sequence[ProcessId]:
         return tuple(self._view)
 
+    @override
     def _add(self, peer: ProcessId) -> None:
         if peer in self._view:
             return
@@ -43,24 +46,29 @@ class Cyclon(Arcs):
             self._give(next(iter(self._view)))
         self._view[peer] = None
 
+    @override
     def _remove(self, peer: ProcessId) -> bool:
         return self._view.pop(peer, peer) is None
 
+    @override
     def _failed(self, peer: ProcessId) -> None:
         self._view.pop(peer, None)
         others = [name for name in self._theirs if name not in self._view]
         if others and len(self._view) < self.parameters.view // 2:
             self._take(self._one_of(others), ())
 
+    @override
     def _partner(self) -> ProcessId | None:
         return next((peer for peer in self._view if self._usable(peer)), None)
 
+    @override
     def _sample(self, partner: ProcessId, *, reply: bool) -> list[ProcessId]:
         usable = [peer for peer in self._view if self._usable(peer) and peer != partner]
         if reply:
             return self._port.random.sample(usable, min(self.parameters.exchanged, len(usable)))
         return [partner, *self._port.random.sample(usable, min(self.parameters.exchanged - 1, len(usable)))]
 
+    @override
     def _trade(self, partner: ProcessId, given: Sequence[ProcessId], names: Sequence[ProcessId]) -> None:
         if partner in given:
             self._give(partner)

@@ -36,7 +36,7 @@ Departures from the paper, each for an overlay that stays or becomes one:
 import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.hyparview_messages import (
@@ -155,26 +155,31 @@ class HyParView(Overlay):
         """Whether another round of view maintenance is scheduled."""
         self._seeking = SeekingSchedule()
 
+    @override
     def start(self) -> None:
         """Schedule the first round after a random delay, so that the members' rounds are spread over time."""
         if self._awake:
             self._port.set_timer(1 + int(self._port.random.random() * self.parameters.round_ns), ROUND_TIMER)
 
+    @override
     def rest(self) -> None:
         self._awake = False
 
+    @override
     def adopt(
         self, view: Sequence[ProcessId], incoming: Sequence[ProcessId], anybody: Callable[[int], list[ProcessId]]
     ) -> None:
         super().adopt(view, incoming, anybody)
         self._learn(anybody(self.parameters.passive))
 
+    @override
     def join(self, contact: ProcessId) -> None:
         self.member = False
         self._contact = contact
         self._port.connect(contact)
         self._port.send((contact,), Join())
 
+    @override
     def leave(self) -> None:
         peers = tuple(self._neighbours)
         self._port.send(peers, Disconnect(True))
@@ -189,17 +194,20 @@ class HyParView(Overlay):
         self._port.cancel_timer(JOIN_TIMER)
         self._retire()
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         if peer in self._neighbours or peer in self._asked or peer == self._contact:
             self._port.disconnect(peer)
             self.link_down(peer)
 
+    @override
     def switch_neighbour(self, peer: ProcessId) -> None:
         if peer in self._neighbours:
             self._part(peer, Disconnect(False))
             self._refused[peer] = None
             self._fill()
 
+    @override
     def meet(self, peer: ProcessId) -> None:
         if self.member and peer not in self._neighbours and peer not in self._asked:
             self._resume_rounds()
@@ -207,6 +215,7 @@ class HyParView(Overlay):
 
     # ------------------------------------------------------------------ messages
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message of the membership."""
         if isinstance(message, ForwardJoin | Shuffle) and sender not in self._neighbours:
@@ -332,6 +341,7 @@ class HyParView(Overlay):
 
     # ------------------------------------------------------------------ links and time
 
+    @override
     def link_down(self, peer: ProcessId) -> None:
         if peer == self._contact:
             self._port.set_timer(JOIN_AGAIN_NS, JOIN_TIMER)
@@ -355,6 +365,7 @@ class HyParView(Overlay):
             self._port.send((peer,), Disconnect(False))
         self._fill()
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Handle a timer: run a round of view maintenance, or retry the join."""
         if timer == JOIN_TIMER:
@@ -492,6 +503,7 @@ class HyParView(Overlay):
 
     standing = Overlay.standing | {"passive"}
 
+    @override
     def tables(self) -> dict[str, int]:
         return {
             **super().tables(),

@@ -6,7 +6,7 @@ messages in transit.
 """
 
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import MembershipChanged, NotAMemberError, ProcessId
 from causalcast.protocols.layers import Membership
@@ -83,6 +83,7 @@ class Overlay(Membership):
         return self.is_transferring is not None and self.is_transferring(peer)
 
     @property
+    @override
     def neighbours(self) -> Sequence[ProcessId]:
         return tuple(self._neighbours)
 
@@ -133,6 +134,7 @@ class Overlay(Membership):
 
     standing: ClassVar[frozenset[str]] = frozenset({"neighbours", "lost"})
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the number of entries in each internal table, by name."""
         return {"neighbours": len(self._neighbours)}

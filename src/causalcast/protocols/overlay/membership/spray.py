@@ -41,7 +41,7 @@ gave it away, whose link still lingers: it may be the only arc between two parts
 """
 
 from collections.abc import Sequence
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, Roster
 from causalcast.protocols.overlay.membership.arcs import ENOUGH_ARCS, ArcParameters, Arcs, Introduce
@@ -75,12 +75,14 @@ class Spray(Arcs):
         self._joiners: dict[ProcessId, None] = {}
         """With `seeds`, the peers that entered the view as joiners, and whose entry no exchange has moved since."""
 
+    @override
     def link_down(self, peer: ProcessId) -> None:
         for giver in self._givers.get(peer, ()):
             self._remove(peer)
             self._port.send((giver,), Introduce(peer))
         super().link_down(peer)
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Handle a timer: end the time in which an undialable entry is returned to its giver, or defer to `Arcs`."""
         if isinstance(timer, tuple) and timer[0] == GIVERS_TIMER:
@@ -88,11 +90,13 @@ class Spray(Arcs):
         else:
             super().timer(timer)
 
+    @override
     def _down(self, peer: ProcessId) -> None:
         if self._givers.pop(peer, None):
             self._port.cancel_timer((GIVERS_TIMER, peer))
         super()._down(peer)
 
+    @override
     def _ends_for(self, joiner: ProcessId) -> list[ProcessId]:
         ends = super()._ends_for(joiner)
         if not self.uses_socket_rules:
@@ -102,11 +106,13 @@ class Spray(Arcs):
         lacking = max(FEWEST_INTRODUCTIONS - len(ends), 0)
         return ends + self._port.random.sample(others, min(lacking, len(others)))
 
+    @override
     def _introduced(self, sender: ProcessId, message: Introduce) -> None:
         super()._introduced(sender, message)
         if self.uses_socket_rules and message.joiner in self._view:
             self._joiners[message.joiner] = None
 
+    @override
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
         # Track the giver for a fixed time, since a pong from behind NAT makes the link safe even if the dial fails.
         if self.uses_socket_rules and name != self.name and name not in self._neighbours:
@@ -116,12 +122,15 @@ class Spray(Arcs):
             self._givers[name][partner] = None
         super()._take_from(partner, name)
 
+    @override
     def _arcs(self) -> Sequence[ProcessId]:
         return self._view
 
+    @override
     def _add(self, peer: ProcessId) -> None:
         self._view.append(peer)
 
+    @override
     def _remove(self, peer: ProcessId) -> bool:
         if peer not in self._view:
             return False
@@ -129,6 +138,7 @@ class Spray(Arcs):
         self._joiners.pop(peer, None)
         return True
 
+    @override
     def _failed(self, peer: ProcessId) -> None:
         lost = self._view.count(peer)
         self._view = [name for name in self._view if name != peer]
@@ -149,9 +159,11 @@ class Spray(Arcs):
             if is_replaced:
                 self._view.append(self._one_of(self._view))
 
+    @override
     def _partner(self) -> ProcessId | None:
         return next((peer for peer in self._view if self._usable(peer)), None)
 
+    @override
     def _sample(self, partner: ProcessId, *, reply: bool) -> list[ProcessId]:
         half = (len(self._view) + 1) // 2
         usable = [peer for peer in self._view if self._usable(peer)]

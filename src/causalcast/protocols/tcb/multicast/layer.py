@@ -13,7 +13,7 @@ here, its events move to the head of the queue, which keeps causal order, and `H
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Final
+from typing import Final, override
 
 import msgspec
 from msgspec.structs import asdict
@@ -182,6 +182,7 @@ class Multicast:
         self.awaits_unsealing = False
         """Whether delivery is blocked until the host decrypts sealed payloads and passes them to `take_unsealed`."""
 
+    @override
     def __getstate__(self) -> object:
         # The state-space explorer compares states by this value, which must be cheap if the group does not multicast.
         return _encode(self.snapshot())

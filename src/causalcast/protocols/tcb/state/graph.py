@@ -7,7 +7,7 @@ from bisect import bisect_right, insort
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from operator import attrgetter
-from typing import Final
+from typing import Final, override
 
 from causalcast.model import ProcessId, RawDot
 from causalcast.protocols.ordering.fixed_tcb_graph import DELIVERED, RECEIVED, SLOT, STABLE
@@ -57,6 +57,7 @@ class DotGraph:
         See `earlier.fixed_tcb`.
         """
 
+    @override
     def __getstate__(self) -> tuple[object, ...]:
         # The state-space explorer compares states by this value, so it omits `_witnesses`, which is only a cache.
         return (self.singles, self.pending, self.spans, self.growing) if self.spans else (self.singles, self.pending)

@@ -5,7 +5,7 @@ stay; a new field goes last and has a default.
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, override
 
 import msgspec
 
@@ -32,6 +32,7 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     run: int = 0
     """The origin's incarnation number in the first dot of a column after each start; otherwise 0."""
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload), self.topic)]
 

@@ -21,7 +21,7 @@ arrived and is not to be sent to that child from here.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.port import Port, WireMessage
@@ -76,6 +76,7 @@ class RepairedAggregatingTree(AggregatingTree):
 
     # ------------------------------------------------------------------ receiving
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a packet or a repair message from `sender`. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
@@ -134,9 +135,11 @@ class RepairedAggregatingTree(AggregatingTree):
 
     # ------------------------------------------------------------------ forwarding
 
+    @override
     def _reach(self, message: CausalMessage, slot: int) -> int:
         return self._spans.get((slot, message.counter), self._height(slot)) if self._spans else self._height(slot)
 
+    @override
     def _forward(self, ready: list[CausalMessage]) -> None:
         slots = self._membership.roster.slots
         for message in ready:
@@ -173,6 +176,7 @@ class RepairedAggregatingTree(AggregatingTree):
             if out:
                 self._send(key[0], out)
 
+    @override
     def _send(self, s: int, messages: list[CausalMessage]) -> None:
         if not self._disturbed:
             super()._send(s, messages)
@@ -193,6 +197,7 @@ class RepairedAggregatingTree(AggregatingTree):
 
     # ------------------------------------------------------------------ suspicions
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         """Route around the suspected `peer`, and tell the other members which messages this process has."""
         self._views_change()
@@ -202,6 +207,7 @@ class RepairedAggregatingTree(AggregatingTree):
         if others:
             self._port.send(others, Had(tuple(self._received), beyond))
 
+    @override
     def neighbour_up(self, peer: ProcessId) -> None:
         """Give `peer`, which was wrongly suspected, its position in the trees again."""
         self._views_change()
@@ -240,6 +246,7 @@ class RepairedAggregatingTree(AggregatingTree):
                 kept = [*(recent or ()), *self._beyond.get(slot, {}).values()]
                 self._offer(sender, [each for each in kept if each.counter > counts[slot]])
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the size of each table that must be empty when the protocol is idle."""
         return {**super().tables(), "spans": len(self._spans)}

@@ -25,7 +25,7 @@ nothing.
 """
 
 from collections.abc import Iterable, Iterator
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
@@ -65,6 +65,7 @@ class PacketTally:
         self.full = 0
         """Packets sent because the next message did not fit."""
 
+    @override
     def __reduce__(self) -> tuple[type[PacketTally], tuple[()]]:
         return PacketTally, ()
 
@@ -109,10 +110,12 @@ class AggregatingTree(Dissemination):
             self._heights[slot] = known
         return known - 1
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, CausalMessage)
         self._accept(self._membership.slot, (message,))
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Pass a packet's messages up, and forward each that need not wait. Raises `ProtocolViolationError`."""
         membership = self._membership
@@ -245,6 +248,7 @@ class AggregatingTree(Dissemination):
         self.tally.count(len(messages) - start, size)
         yield Packet(tuple(messages[start:]))
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the size of each table that must be empty when the protocol is idle."""
         return {"held": len(self._delayed), "held_dots": len(self._delayed_dots), "beyond": len(self._beyond)}
@@ -255,6 +259,7 @@ class AggregatingSingleTree(AggregatingTree):
 
     __slots__ = ()
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         assert isinstance(message, CausalMessage)
         membership = self._membership
@@ -264,9 +269,11 @@ class AggregatingSingleTree(AggregatingTree):
         self.tally.count(1, HEADER_BYTES + message_bytes(message))
         self._port.send((membership.roster.names[ROOT],), Packet((message,)))
 
+    @override
     def _height(self, slot: int) -> int:
         return super()._height(ROOT)
 
+    @override
     def _check(self, sender: ProcessId, message: CausalMessage) -> None:
         """Allow an own message to come back from the root, since this process's children need it."""
         if message.origin == self._membership.name and self._membership.slot == ROOT:
@@ -274,6 +281,7 @@ class AggregatingSingleTree(AggregatingTree):
         if self._membership.slot == ROOT and message.origin != sender:
             raise ProtocolViolationError(f"{sender!r} sent a message of {message.origin!r} to the root")
 
+    @override
     def _serves(self, slot: int, s: int) -> bool:
         # A child already has its own messages, so nothing is delayed until they return down the tree.
         return slot != self._membership.children()[s - 1] and super()._serves(slot, s)

@@ -22,7 +22,7 @@ scan all waiting messages.
 """
 
 from abc import ABC, abstractmethod
-from typing import ClassVar, Final
+from typing import ClassVar, Final, override
 
 from causalcast.model import Delivered, Event, Message, ProcessId, ProtocolViolationError, Roster, Tag
 from causalcast.protocols.layers import Dissemination
@@ -41,6 +41,7 @@ class CausalMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     """The causes, as slot, counter, slot, counter, ... Each member appears at most once, and the source never."""
     payload: bytes
 
+    @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
         return [CarriedMessage(self.origin, self.counter, len(self.payload))]
 
@@ -71,6 +72,7 @@ class WaitTally:
         self.operations = 0
         """The number of dependency entries that delivery checks have compared."""
 
+    @override
     def __reduce__(self) -> tuple[type[WaitTally], tuple[()]]:
         return WaitTally, ()
 
@@ -243,14 +245,17 @@ class ChangedVector(ListedCausesOrdering):
         super().__init__(port, membership, dissemination)
         self._changed: dict[int, int] = {}
 
+    @override
     def _taken(self, tag: Tag) -> None:
         self._changed[self._membership.roster.slots[tag.origin]] = tag.counter
 
+    @override
     def _past(self) -> tuple[int, ...]:
         past = tuple(number for entry in self._changed.items() for number in entry)
         self._changed.clear()
         return past
 
+    @override
     def words(self) -> int:
         """Count the words of metadata, including the vector entries that the next broadcast will carry."""
         return super().words() + 2 * len(self._changed)
@@ -265,6 +270,7 @@ class DirectBarrier(ListedCausesOrdering):
         super().__init__(port, membership, dissemination)
         self._barrier: dict[ProcessId, int] = {}
 
+    @override
     def _taken(self, tag: Tag) -> None:
         barrier = self._barrier
         for origin, counter in tag.context:
@@ -272,12 +278,14 @@ class DirectBarrier(ListedCausesOrdering):
                 del barrier[origin]
         barrier[tag.origin] = tag.counter
 
+    @override
     def _past(self) -> tuple[int, ...]:
         slots = self._membership.roster.slots
         past = tuple(number for origin, counter in self._barrier.items() for number in (slots[origin], counter))
         self._barrier.clear()
         return past
 
+    @override
     def words(self) -> int:
         """Count the words of metadata, including the causal barrier that the next broadcast will carry."""
         return super().words() + 2 * len(self._barrier)

@@ -4,7 +4,7 @@ Source: de Araujo 2019, section 6.2.2.2. That section has no listing; its rule i
 the wait, because two processes may each delay what the other waits for.
 """
 
-from typing import Final
+from typing import Final, override
 
 from causalcast.protocols.port import Port, Timer
 from causalcast.protocols.vcube.broadcast.aggregating_repair import RepairedAggregatingTree
@@ -27,6 +27,7 @@ class BundlingTree(RepairedAggregatingTree):
         self._kept: dict[int, list[CausalMessage]] = {}
         """By cluster, the ready messages that are held back for bundling before they go to the cluster's child."""
 
+    @override
     def _send(self, s: int, messages: list[CausalMessage]) -> None:
         kept = self._kept.get(s)
         if len(messages) > 1 or not any(cluster == s for cluster, _, _ in self._delayed):
@@ -41,6 +42,7 @@ class BundlingTree(RepairedAggregatingTree):
         else:
             kept.extend(messages)
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Send the messages that are held back for one child, because their bundling time has expired."""
         s = timer[1] if isinstance(timer, tuple) else timer
@@ -48,6 +50,7 @@ class BundlingTree(RepairedAggregatingTree):
         if messages:
             super()._send(int(str(s)), messages)
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the size of each table that must be empty when the protocol is idle."""
         return {**super().tables(), "kept": len(self._kept)}

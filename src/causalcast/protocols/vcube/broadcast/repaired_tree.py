@@ -19,7 +19,7 @@ tells the next member of that cluster all numbers that it knows.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
@@ -121,6 +121,7 @@ class RepairedTree(Dissemination):
 
     # ------------------------------------------------------------------ messages down the tree
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         self._number += 1
         membership = self._membership
@@ -137,6 +138,7 @@ class RepairedTree(Dissemination):
     def _spread(self, key: tuple[int, int], copy: TreeCopy, parent: int | None, height: int) -> None:
         self.waves.spread((0, *key, ""), copy, parent, height)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Handle a message or an acknowledgement from `sender`. Raises `ProtocolViolationError` if it is invalid."""
         peer = self._membership.slot_of(sender)
@@ -287,6 +289,7 @@ class RepairedTree(Dissemination):
         """Keep the failure detector running while a message is kept or is not yet acknowledged."""
         self._membership.watch(bool(self._kept or self.waves.active))
 
+    @override
     def neighbour_down(self, peer: ProcessId) -> None:
         slot = self._membership.roster.slot(peer)
         self.waves.suspected(slot)
@@ -322,6 +325,7 @@ class RepairedTree(Dissemination):
                 return first
         return membership.slot
 
+    @override
     def tables(self) -> dict[str, int]:
         """Return the size of each table that must be empty when the protocol is idle."""
         return {
@@ -339,9 +343,11 @@ class RepairedSingleTree(RepairedTree):
 
     __slots__ = ()
 
+    @override
     def _begin(self, key: tuple[int, int], copy: TreeCopy) -> None:
         self._hand(key)
 
+    @override
     def _heir(self, slot: int) -> int:
         correct = self._membership.correct
         return (correct & -correct).bit_length() - 1

@@ -5,7 +5,7 @@ it down its VCube tree, to the source too, since that has children there. Keeps 
 broadcast n messages (n-1 of the root's own); the root sends log2(n) of each, whoever the source is.
 """
 
-from typing import Final
+from typing import Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.port import BroadcastMessage, WireMessage
@@ -20,6 +20,7 @@ class SingleTree(VCubeTree):
 
     __slots__ = ()
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         membership = self._membership
         if membership.slot == ROOT:
@@ -27,6 +28,7 @@ class SingleTree(VCubeTree):
         else:
             self._port.send((membership.roster.names[ROOT],), message)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Forward `message`, and pass it up unless it is this process's own. Raises `ProtocolViolationError`."""
         membership = self._membership

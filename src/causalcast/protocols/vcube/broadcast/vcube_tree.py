@@ -13,6 +13,8 @@ Section 2.4.1 has no listing of the broadcast. This is that of algorithm 2, with
 | algorithm 2, line 19: a receiver sends to CHILDREN(i, CLUSTER(j, i) - 1) | `receive` |
 """
 
+from typing import override
+
 from causalcast.model import ProcessId, ProtocolViolationError
 from causalcast.protocols.layers import Dissemination
 from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
@@ -28,9 +30,11 @@ class VCubeTree(Dissemination):
         self._port = port
         self._membership = membership
 
+    @override
     def broadcast(self, message: BroadcastMessage) -> None:
         self._send(self._membership.dimension, message)
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Pass `message` up and forward it. Raises `ProtocolViolationError` if it has returned to its source."""
         membership = self._membership

@@ -5,6 +5,7 @@ to be done until it expires. So the topic is next checked in period 67, unless a
 """
 
 from collections.abc import Collection, Iterable
+from typing import override
 
 from causalcast.protocols.vcube.topic import PubSubTopic
 
@@ -39,6 +40,7 @@ class Agenda:
         self._by_period: dict[int, set[PubSubTopic]] = {}
         self._ranks = 0
 
+    @override
     def __reduce__(self) -> tuple[type[Agenda], tuple[()]]:
         return Agenda, ()
 

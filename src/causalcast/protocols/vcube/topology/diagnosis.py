@@ -23,7 +23,7 @@ a process is tested by one process of each of its clusters, so up to log2(n) tim
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, override
 
 from causalcast.model import ProcessId, ProtocolViolationError, Roster
 from causalcast.protocols.port import Port, Timer, WireMessage
@@ -66,6 +66,7 @@ class DiagnosedVCube(VCube):
         self.on_round: Callable[[], None] | None = None
         """The callback to run when a failure detection round begins."""
 
+    @override
     def start(self) -> None:
         """Resume the failure detection rounds that were running when the snapshot was taken."""
         if self._watching:
@@ -80,6 +81,7 @@ class DiagnosedVCube(VCube):
             else:
                 self._port.cancel_timer("vcube-round")
 
+    @override
     def timer(self, timer: Timer) -> None:
         """Begin the next failure detection round."""
         self._begin(self._round + 1)
@@ -100,6 +102,7 @@ class DiagnosedVCube(VCube):
         if self.on_round is not None:
             self.on_round()
 
+    @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
         """Answer a liveness test, or learn from an answer. Raises `ProtocolViolationError` for an invalid message."""
         slot = self.slot_of(sender)
@@ -143,9 +146,11 @@ class DiagnosedVCube(VCube):
         self._news[slot] = number
         self._mark(slot, correct=not number & 1)
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         slot = self._other(peer)
         self._learn(slot, self._news.get(slot, 0) | 1)
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         self._heard(self._other(peer))

@@ -9,6 +9,7 @@ member of each cluster. It has no table of all members.
 """
 
 from collections.abc import Sequence
+from typing import override
 
 from causalcast.model import NotAMemberError, ProcessId, ProtocolViolationError, Roster
 from causalcast.protocols.layers import Membership
@@ -51,6 +52,7 @@ class VCube(Membership):
         self._destinations: dict[int, tuple[ProcessId, ...]] = {}
 
     @property
+    @override
     def neighbours(self) -> Sequence[ProcessId]:
         return self.destinations(self.dimension)
 
@@ -98,10 +100,12 @@ class VCube(Membership):
             return (away & -away).bit_length() - 1 if away else self.dimension
         return height(self.slot, root, self.dimension, self.correct | 1 << self.slot)
 
+    @override
     def suspect(self, peer: ProcessId) -> None:
         """Skip `peer` in all trees from now on. Each dissemination layer documents the cost of a wrong suspicion."""
         self._mark(self._other(peer), correct=False)
 
+    @override
     def trust(self, peer: ProcessId) -> None:
         """The suspicion was wrong: `peer` has its position in trees again."""
         self._mark(self._other(peer), correct=True)

@@ -23,7 +23,7 @@ the same wave. A wave ends at a process when nothing is awaited, and leaves no s
 
 from collections.abc import Collection, Sequence
 from itertools import zip_longest
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.port import Port, WireMessage
@@ -77,6 +77,7 @@ class Wave:
         """Whether the acknowledgement of this child for this cluster is missing."""
         return bool(self.awaited >> cluster & 1) and self.children[cluster - 1] == child
 
+    @override
     def __getstate__(self) -> tuple[None, dict[str, Any]]:
         """Return the state to pickle, without the children whose acknowledgement is no longer awaited."""
         state: dict[str, Any] = {name: getattr(self, name) for name in self.__slots__}
@@ -94,6 +95,7 @@ class Fans:
         self.by_height: dict[int, tuple[tuple[int, ...], int, tuple[ProcessId, ...]]] = {}
         """By height: each cluster's first member, the bit set of the clusters sent to, and the recipients' names."""
 
+    @override
     def __reduce__(self) -> tuple[type[Fans], tuple[()]]:
         return Fans, ()
 
@@ -110,6 +112,7 @@ class WavesByTopic:
     def __init__(self) -> None:
         self.waves: dict[str, dict[Key, Wave]] | None = None
 
+    @override
     def __reduce__(self) -> tuple[type[WavesByTopic], tuple[()]]:
         return WavesByTopic, ()
 
@@ -146,6 +149,7 @@ class SentTally:
     def __init__(self) -> None:
         self.by_kind: dict[int, int] = {}
 
+    @override
     def __reduce__(self) -> tuple[type[SentTally], tuple[()]]:
         return SentTally, ()
 

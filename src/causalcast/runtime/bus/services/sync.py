@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from typing import Any, cast
+from typing import Any, cast, override
 
 from causalcast.model import Message
 from causalcast.runtime.api.burst_calls import Burst
@@ -57,15 +57,18 @@ class SyncService[T: SyncRequest | Message = SyncRequest](SyncReader[T]):
         self._thread.wait_in_order(lambda: self._service.add(topic, *topics))
         return cast("SyncService[SyncRequest | Message]", self)
 
+    @override
     async def _take(self) -> list[T]:
         # Take one request at a time: a prefetched request would count as read, and `stop` could not pass it to another
         # responder.
         return [self._wrapped(await anext(self._service))]
 
+    @override
     def _take_ready(self) -> list[T]:
         item = self._service._take_ready()
         return [] if item is None else [self._wrapped(item)]
 
+    @override
     def _ask(self, timeout: float | None, spent_s: float) -> None:
         if not (self._is_in_burst() and self._thread.attempt(self._fill_at_once)):
             super()._ask(timeout, spent_s)
@@ -84,6 +87,7 @@ class SyncService[T: SyncRequest | Message = SyncRequest](SyncReader[T]):
     def _wrapped(self, item: Request | Message) -> T:
         return cast("T", SyncRequest(self, item) if type(item) is Request else item)
 
+    @override
     def _hand_over(self) -> None:
         # Reading a request may publish a new offer, which must not happen while the member is receiving.
         if self._sleepers:

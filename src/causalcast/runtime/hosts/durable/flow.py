@@ -5,6 +5,8 @@ The host adds a link to `full` when a push reaches the link's bound, calls `spen
 send window, so `has_room` needs to count only when the allowance is used up.
 """
 
+from typing import override
+
 from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.roles.flow import FlowControl
 from causalcast.runtime.limits import UNSTABLE_MESSAGES
@@ -23,6 +25,7 @@ class DurableFlow(FlowControl):
         self.allowance = 0
         """How many more broadcasts fit the send window even if nothing becomes stable. It is a cache for `has_room`."""
 
+    @override
     def has_room(self) -> bool:
         """Return whether a broadcast may be sent now."""
         return not self.full and (self.allowance > 0 or self.renew_allowance())
@@ -33,6 +36,7 @@ class DurableFlow(FlowControl):
         return self.allowance > 0
 
     @property
+    @override
     def obstacle(self) -> str:
         """A description of what blocks broadcasts: missing acknowledgements, or too many unstable messages."""
         if self.full:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import Event, Gap, Stable
 from causalcast.runtime.hosts.inbox import Inbox
@@ -40,9 +40,11 @@ class DurableInbox(Inbox):
         if gaps and not self._host.is_replaying:
             self.report_gaps(gaps)
 
+    @override
     def fold(self) -> None:
         self._host.perform(Folded())
 
+    @override
     def unfolded(self, event: Stable) -> None:
         host = self._host
         host.perform(Unfolded(event.tag.counter, event.topic, time.time_ns()))
@@ -69,6 +71,7 @@ class DurableInbox(Inbox):
         for event in own:
             host.process.take(event)
 
+    @override
     def take_at(self, position: int) -> Event:
         host = self._host
         if position:
@@ -76,6 +79,7 @@ class DurableInbox(Inbox):
             host.storage.record(MovedAhead(position))
         return host.take()
 
+    @override
     def update_reading(self, link: DurableLink | None = None) -> None:
         """Pause or resume reading on the links. `link` has just brought messages, and may have too many undelivered."""
         host = self._host

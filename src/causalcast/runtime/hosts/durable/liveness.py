@@ -7,7 +7,7 @@ recorded as an input, because no failure detector runs during a replay.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import MembershipChanged, ProcessId
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
@@ -33,21 +33,26 @@ class DurableLiveness(Liveness):
     def stop(self) -> None:
         """Stop the failure detector, and any other work that `prepare` and `start` have begun."""
 
+    @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
         for peer, link in self._host.links.items():
             if link.unacknowledged:
                 yield Unacknowledged(link, link.next_number, link.unacknowledged, (peer,))
 
+    @override
     def is_behind_on(self, peer: ProcessId) -> bool:
         return self._host.mesh.is_behind_on(peer)
 
+    @override
     def connected(self) -> list[ProcessId]:
         return sorted([peer for peer, link in self._host.links.items() if link.connected])
 
     @property
+    @override
     def watched(self) -> Collection[ProcessId]:
         return self._host.links
 
+    @override
     def refusal(self, name: ProcessId) -> str:
         return self._host.mesh.refusal(name)
 
@@ -58,5 +63,6 @@ class DurableLiveness(Liveness):
             self._host.perform(Noticed(news))
         return news
 
+    @override
     def link_health(self, peer: ProcessId) -> LinkHealth:
         return self._host.mesh.health(peer)

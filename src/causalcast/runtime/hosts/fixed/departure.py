@@ -4,6 +4,8 @@
 are not waited for, unless all are silent.
 """
 
+from typing import override
+
 from causalcast.runtime.hosts.durable.host import DurableHost
 from causalcast.runtime.hosts.fixed.liveness import FixedLiveness
 from causalcast.runtime.hosts.roles.departure import Departure
@@ -29,6 +31,7 @@ class FixedDeparture(Departure):
         return not host.timers.pending and not any(link.unacknowledged for link in heard or links)
 
     @property
+    @override
     def has_unacknowledged(self) -> bool:
         """Whether an own message waits in a link, and no peer is known to have all that it was sent."""
         host = self._host
@@ -39,6 +42,7 @@ class FixedDeparture(Departure):
         identity = host.membership.identity
         return any(carried.origin == identity for each in waiting for carried in each.carries(host.roster))
 
+    @override
     async def finish(self) -> None:
         host = self._host
         if (gossip := self._liveness.gossip) is not None:

@@ -5,6 +5,7 @@ started, blocks the senders instead, so it loses nothing.
 """
 
 import logging
+from typing import override
 
 from causalcast.model import ProcessId
 from causalcast.runtime.hosts.durable.flow import DurableFlow
@@ -20,10 +21,12 @@ class FixedFlow(DurableFlow):
         super().__init__(host)
         self._liveness = liveness
 
+    @override
     def on_no_room(self) -> None:
         if self.full:
             self._host.after_input(None)
 
+    @override
     def drop_failed_links(self) -> None:
         while self.full and (link := self._full_link_of_suspect()) and self._liveness.knows_who_is_there():
             self.full.discard(link)

@@ -5,7 +5,7 @@ in the minority gets `EvictedError`. A process that was itself paused does not s
 """
 
 from collections.abc import Sequence
-from typing import cast
+from typing import cast, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols import Stack, WireMessage
@@ -38,30 +38,36 @@ class FixedHost(DurableHost):
         self.membership, self.liveness, self.flow, self.departure = _roles(self)
         self._liveness_gossip = self.liveness.gossip
 
+    @override
     def _make_mesh(self, me: Identity) -> Mesh:
         return self._mesh_type(self, me, self.settings.listen, self.settings.peers, self.settings.tls)
 
+    @override
     def _restore(self, snapshot: bytes) -> int:
         rows = super()._restore(snapshot)
         if self._liveness_gossip is not None:
             self._liveness_gossip.listen()
         return rows
 
+    @override
     def send(self, destinations: Sequence[ProcessId], message: WireMessage) -> None:
         super().send(destinations, message)
         if self._liveness_gossip is not None:
             self._liveness_gossip.connect_to(destinations)
 
+    @override
     def met(self, link: DurableLink) -> None:
         super().met(link)
         if self._liveness_gossip is not None:
             self._liveness_gossip.met(link)
 
+    @override
     def links_changed(self) -> None:
         super().links_changed()
         if self._liveness_gossip is not None:
             self._liveness_gossip.end_calm()
 
+    @override
     def departed(self, link: DurableLink) -> None:
         super().departed(link)
         if self._liveness_gossip is not None:
@@ -84,9 +90,11 @@ class FixedTCBHost(DurableHost):
         super().__init__(me, stack, settings, journal)
         self.membership, self.liveness, self.flow, self.departure = _roles(self)
 
+    @override
     def _make_mesh(self, me: Identity) -> Mesh:
         return Mesh(self, me, self.settings.listen, self.settings.peers, self.settings.tls)
 
+    @override
     async def start(self) -> None:
         recorder = self.storage.recorder
         if recorder is None or recorder.journal.generation == 1:
@@ -96,12 +104,14 @@ class FixedTCBHost(DurableHost):
             link.suffix = self.roster.suffixes.get(self.name)
         await super().start()
 
+    @override
     def _act(self, entry: AnyInput) -> None:
         if isinstance(entry, SuffixDrawn):
             self.roster.learn_suffix(entry.peer or self.name, entry.suffix)
         else:
             super()._act(entry)
 
+    @override
     def received(self, link: DurableLink, bodies: Sequence[bytes]) -> None:
         # The first frames may come together with the hello, and so before `met`.
         if link.peer_suffix is not None and link.peer not in self.roster.suffixes:

@@ -7,6 +7,7 @@ too, but its messages wait for it, so a full resend buffer then blocks the sende
 
 import logging
 from collections.abc import Collection
+from typing import override
 
 from causalcast.model import ProcessId
 from causalcast.model.roster import member_name
@@ -36,6 +37,7 @@ class FixedLiveness(DurableLiveness):
         self._unstarted: set[ProcessId] = set()
         """The suspected members that had never connected when they became suspected."""
 
+    @override
     def prepare(self) -> None:
         host = self._host
         silent = self.detector.silent
@@ -50,22 +52,26 @@ class FixedLiveness(DurableLiveness):
         self._unstarted = {peer for peer in silent if not host.links[peer].incarnation}
         self.peers.announced.update(self.suspects)
 
+    @override
     async def start(self) -> None:
         stack = self._host.stack
         self.detector.start(self._suspicion_changed)
         if stack.suspects or not stack.recovers:
             await self._mesh.probe_peers()
 
+    @override
     def stop(self) -> None:
         if self.gossip is not None:
             self.gossip.stop()
         self.detector.stop()
 
     @property
+    @override
     def suspects(self) -> dict[ProcessId, float]:
         return self.detector.silence()
 
     @property
+    @override
     def watched(self) -> Collection[ProcessId]:
         if self.gossip is None:
             return super().watched

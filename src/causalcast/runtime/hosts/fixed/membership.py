@@ -4,6 +4,7 @@ This part has no state: a member counts for as long as its link has not ended.
 """
 
 from collections.abc import Collection
+from typing import override
 
 from causalcast.model import EvictedError, ProcessId
 from causalcast.model.roster import member_name
@@ -16,12 +17,15 @@ class FixedMembership(DurableMembership):
     """The membership of one member of a fixed group."""
 
     @property
+    @override
     def counted(self) -> Collection[ProcessId]:
         return [peer for peer, link in self._host.links.items() if not link.departed]
 
+    @override
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.settings.peers.get(member_name(peer))
 
+    @override
     def eviction(self) -> EvictedError:
         stack = self._host.stack
         if isinstance(stack, CubeStack):

@@ -9,6 +9,7 @@ import asyncio
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import override
 
 from causalcast.model import ProcessId
 from causalcast.runtime.limits import ASK_S, REDIAL_FIRST_S, REDIAL_MOST_S, SUSPECT_S, UNUSED_S
@@ -49,6 +50,7 @@ class SparseMesh(Mesh):
         self.silent: Collection[ProcessId] = ()
         """The suspected peers. They are redialled until they answer, as are peers that have departed."""
 
+    @override
     def _dial_all(self) -> None:
         for peer, link in self.links.items():
             if self._is_wanted(link):
@@ -57,9 +59,11 @@ class SparseMesh(Mesh):
     def _is_wanted(self, link: FixedLink) -> bool:
         return link.unacknowledged > 0 or link.departed or link.peer in self.silent or link.peer in self.neighbours
 
+    @override
     def _peers_to_probe(self) -> Sequence[ProcessId]:
         return self.neighbours
 
+    @override
     def states(self) -> tuple[LinkState, ...]:
         """Return the state of every link that is connected or should be, in order of name."""
         needed = {*self._demands, *self.silent}
@@ -71,6 +75,7 @@ class SparseMesh(Mesh):
             now = self._loop.time()
             self._demands[peer] = _Demand(self._connect(self.links[peer]), now, now, self.links[peer].progress)
 
+    @override
     def needs(self, peer: ProcessId) -> bool:
         return peer in self._demands
 
@@ -99,6 +104,7 @@ class SparseMesh(Mesh):
                 if self._name < peer and (connection := self._connections.get(link)) is not None:
                     connection.end(LinkError(f"{self._name} does not need the connection now", PARTED))
 
+    @override
     def heard(self) -> Iterator[tuple[ProcessId, float]]:
         """Yield the peers for the failure detector to watch, each with the time when its last bytes arrived.
 
@@ -127,6 +133,7 @@ class SparseMesh(Mesh):
                 connection.drop(LinkError(f"{peer} has left"))
             self._depart(link, "another member has reported it")
 
+    @override
     def introduced(self, connection: Connection[FixedLink], hello: Hello) -> FixedLink:
         try:
             return super().introduced(connection, hello)

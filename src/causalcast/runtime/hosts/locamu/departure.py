@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, cast, override
 
 from causalcast.model import Lost, MembershipChanged, ProcessId
 from causalcast.model.roster import member_name
@@ -49,10 +49,12 @@ class LoCaMuDeparture(Departure):
         host = self._host
         return tuple(map(cast("LoCaMuProcess", host.process).ordering.as_lost, host.dissemination.own_copies()))
 
+    @override
     def last_event(self) -> MembershipChanged | None:
         host = self._host
         return MembershipChanged(left=(host.name,)) if host.membership.left and host.inbox.queue else None
 
+    @override
     async def wait_until_safe_to_leave(self) -> None:
         """Wait until a leave is safe: near nodes have answered since the call, and acknowledged all messages so far.
 
@@ -109,6 +111,7 @@ class LoCaMuDeparture(Departure):
         return sum(cast("LoCaMuProcess", self._host.process).ordering.sent.values())
 
     @property
+    @override
     def has_unacknowledged(self) -> bool:
         host = self._host
         host.grants.end()
@@ -134,6 +137,7 @@ class LoCaMuDeparture(Departure):
         waiting = {each.row for each in map(host.decode, link.unacknowledged_bodies()) if isinstance(each, Copy)}
         return [row for row in host.dissemination.own_rows_sent_to(peer) if row not in waiting]
 
+    @override
     async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
         host = self._host
         host.grants.end()
@@ -153,10 +157,12 @@ class LoCaMuDeparture(Departure):
             await host.until(lambda: not host.membership.is_member or is_acknowledged(), SLOW_POLL_S)
         return host.membership.is_member
 
+    @override
     def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
         return peer in host.tree.concurrent_leavers or peer not in host.tree.view.near
 
+    @override
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
         # Labels and scopes come only from programs that are not buses, and a bus cannot publish with them.
         plain = (
@@ -165,6 +171,7 @@ class LoCaMuDeparture(Departure):
         # Every node delivers the messages without a topic.
         return {(each.origin, each.topic): each.counter for each in plain if each.topic}
 
+    @override
     def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
         host = self._host
         heir = cast("LoCaMuHost", successor)
@@ -176,10 +183,12 @@ class LoCaMuDeparture(Departure):
         rows = {(each.origin, topic) for each in doubtful for topic in (each.topic, "")}
         return lambda origin, topic, _: (origin, topic) in rows
 
+    @override
     def is_leave_heard(self, *, has_finished: bool) -> bool:
         host = self._host
         return host.membership.left and self._is_leave_confirmed() and is_handed_over(host.tree, self._confirmers)
 
+    @override
     def permanently_unreachable(self, *, only_own: bool) -> dict[ProcessId, Address]:
         host = self._host
         tree = host.tree
@@ -204,6 +213,7 @@ class LoCaMuDeparture(Departure):
         dependants = {peer for peer in host.tree.concurrent_leavers if member_name(peer) > member_name(host.name)}
         return bool(self._confirmers - dependants) or dependants.issuperset(reported)
 
+    @override
     async def finish(self) -> None:
         """Leave unless this node will restart from its journal, and wait until the live nodes have all it has sent."""
         host = self._host
@@ -233,6 +243,7 @@ class LoCaMuDeparture(Departure):
             return True
         return not any(map(host.mesh.is_connected, near)) and 0 < len(host.dissemination.laggards()) == len(near)
 
+    @override
     def unfinished(self, links: Sequence[LinkState]) -> str:
         return "no near node has acknowledged its last messages" if self._is_isolated() else super().unfinished(links)
 

@@ -6,7 +6,7 @@ is stuck does not count as full, so one failed or stalled node never blocks a pu
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from causalcast.protocols.locamu.locamu import KEPT_BYTES
 from causalcast.protocols.locamu.shape import HERE
@@ -32,19 +32,23 @@ class LoCaMuFlow(DurableFlow):
 
     _host: LoCaMuHost
 
+    @override
     def drop_failed_links(self) -> None:
         host = self._host
         self.full = {full for full in self.full if full.peer in host.links and not host.liveness.is_stuck(full.peer)}
         if self.full:
             host.mesh.wake()
 
+    @override
     def has_room(self) -> bool:
         return self._host.dissemination.log.own_bytes < (PACED_BYTES if self.full else OWN_BYTES)
 
+    @override
     def has_room_in(self, topic: str) -> bool:
         return topic == HERE or self.has_room()
 
     @property
+    @override
     def obstacle(self) -> str:
         host = self._host
         if self.full:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import ProcessId
 from causalcast.protocols.locamu.messages import Children
@@ -128,17 +128,21 @@ class LoCaMuLiveness(DurableLiveness):
         return peer in self.silent or now - self._moved.get(peer, (0, now))[1] > host.mesh.answer_timeout_s
 
     @property
+    @override
     def suspects(self) -> dict[ProcessId, float]:
         near = self._host.tree.view.near
         return {peer: seconds for peer, seconds in self.silent.items() if peer in near}
 
     @property
+    @override
     def watched(self) -> Collection[ProcessId]:
         return self._host.tree.view.near
 
+    @override
     def relay_of(self, name: ProcessId) -> ProcessId | None:
         return self._host.mesh.relay_of(name)
 
+    @override
     def link_states(self) -> tuple[LinkState, ...]:
         self._host.grants.end()
         return super().link_states()

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
 from causalcast.model.roster import member_name
@@ -66,6 +66,7 @@ class LoCaMuMembership(DurableMembership):
         """For each child to which no node can introduce this root any more, the time of its first query since."""
 
     @property
+    @override
     def members(self) -> tuple[ProcessId, ...]:
         """This node and its near nodes, which are the only nodes that it knows."""
         host = self._host
@@ -86,6 +87,7 @@ class LoCaMuMembership(DurableMembership):
         return self.is_member and bool(parent(tree.view.path)) and reaches_none and host.unattended.applies
 
     @property
+    @override
     def must_rejoin(self) -> bool:
         """Whether the node of the journal has left, was evicted, or was never admitted.
 
@@ -287,6 +289,7 @@ class LoCaMuMembership(DurableMembership):
         return self._host.tree.view.phase != "joining"
 
     @property
+    @override
     def has_duplicate_name(self) -> bool:
         return bool(self._host.duplicate_names.conflict)
 
@@ -303,9 +306,11 @@ class LoCaMuMembership(DurableMembership):
         awaited = sorted(each for each in view.near if not host.liveness.has_reported(each))
         return f"a first report from {', '.join(awaited)}"
 
+    @override
     def _no_such_member(self, name: ProcessId) -> str:
         return f"{name!r} is not a near node of {self._host.name!r}: evict it at its parent"
 
+    @override
     def _remove(self, identity: ProcessId) -> None:
         host = self._host
         may_be_isolated = identity in host.liveness.silent and host.unattended.applies
@@ -317,6 +322,7 @@ class LoCaMuMembership(DurableMembership):
                 connection.drop(LinkError(f"{identity} is silent, and was evicted"))
             host.perform(inputs.LinkDropped(identity, self.ending_links[identity]))
 
+    @override
     def eviction(self) -> EvictedError:
         host = self._host
         why = self.ending or "it was evicted"
@@ -344,12 +350,15 @@ class LoCaMuMembership(DurableMembership):
         return step if is_enough else f"{step}, with the address of one of its children to join"
 
     @property
+    @override
     def counted(self) -> Collection[ProcessId]:
         return self._host.tree.view.near
 
+    @override
     def evicted_s(self, peer: ProcessId) -> float | None:
         return self._host.unattended.evicted_s(peer)
 
+    @override
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.mesh.address_of(peer)
 
@@ -388,6 +397,7 @@ class LoCaMuMembership(DurableMembership):
         if is_joining or not parent(tree.view.path) or hello.sender in tree.ancestors:
             deployment.add(hello.deployment)
 
+    @override
     def outdated(self, peer: ProcessId, reason: str) -> None:
         host = self._host
         # A node that is still joining ignores this refusal, and retries under a new identity.

@@ -10,7 +10,7 @@ Flow control is by credit, from end to end. The RPCs are therefore always read, 
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Annotated, Any, Final, Protocol
+from typing import Annotated, Any, Final, Protocol, override
 
 import msgspec
 
@@ -79,6 +79,7 @@ class TunnelConnection(Connection[MemberLink]):
         self.relay = relay
         self._traffic = ByteCounts()  # the RPC counts these bytes
 
+    @override
     def require_name(self, peer: ProcessId) -> None:
         """Raise `LinkError` unless the tunnel was opened for `peer`, whose first relay has checked its certificate."""
         if peer != self.peer:
@@ -113,6 +114,7 @@ class Tunnel(asyncio.Transport):
             self._unread.append(chunk.data)
             self._read()
 
+    @override
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         self._unsent += data
         self._send()
@@ -136,26 +138,33 @@ class Tunnel(asyncio.Transport):
             self._connection.get_buffer(len(data))[: len(data)] = data
             self._connection.buffer_updated(len(data))
 
+    @override
     def pause_reading(self) -> None:
         self._is_reading = False
 
+    @override
     def resume_reading(self) -> None:
         self._is_reading = True
         self._loop.call_soon(self._read)
 
+    @override
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Do nothing: writing pauses as soon as the credit is used up."""
 
+    @override
     def get_write_buffer_size(self) -> int:
         return len(self._unsent)
 
+    @override
     def is_closing(self) -> bool:
         return self._is_closing
 
+    @override
     def close(self) -> None:
         """End the tunnel. Bytes without credit are dropped, and the link sends them again on its next connection."""
         self.abort()
 
+    @override
     def abort(self) -> None:
         if not self._is_closing:
             self._is_closing = True

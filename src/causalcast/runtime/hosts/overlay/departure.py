@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from causalcast.model import MembershipChanged, ProcessId
 from causalcast.runtime.hosts.overlay.handover import LATE_S
@@ -34,6 +34,7 @@ class OverlayDeparture(Departure):
 
     _host: OverlayHost
 
+    @override
     async def prepare_leave(self, seconds: float) -> None:
         host = self._host
         host.grants.end()
@@ -46,11 +47,13 @@ class OverlayDeparture(Departure):
                 )
 
     @property
+    @override
     def has_unacknowledged(self) -> bool:
         host = self._host
         host.grants.end()
         return host.own_messages.shared < host.own_messages.sent
 
+    @override
     async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
         host = self._host
         host.grants.end()
@@ -64,20 +67,25 @@ class OverlayDeparture(Departure):
                     return False
         return True
 
+    @override
     def delivers_to_late_peer(self, *, was_running: bool) -> bool:
         host = self._host
         return was_running and host.own_messages.written >= host.own_messages.sent
 
     @property
+    @override
     def missing(self) -> Collection[ProcessId]:
         return [*self._host.mesh.missing]
 
+    @override
     def is_known_to_leave(self, peer: ProcessId) -> bool:
         return self._host.mesh.missing.is_going(peer)
 
+    @override
     def has_ignored_close(self, peer: ProcessId, waited_s: float) -> bool:
         return peer in self._host.mesh.missing
 
+    @override
     def is_leave_heard(self, *, has_finished: bool) -> bool:
         # An overlay has no member list to update, so a leave needs only the messages to be acknowledged.
         return not self._host.own_messages
@@ -87,12 +95,14 @@ class OverlayDeparture(Departure):
         while host.own_messages:
             await host.change()
 
+    @override
     def unfinished(self, links: Sequence[LinkState]) -> str:
         host = self._host
         if host.own_messages:
             return f"no other member has acknowledged its last {len(host.own_messages):,} messages"
         return super().unfinished(links)
 
+    @override
     async def finish(self) -> None:
         """Leave the group, and wait until the neighbours have read everything that this member has sent."""
         host = self._host
@@ -123,6 +133,7 @@ class OverlayDeparture(Departure):
         """Return whether the process has messages that it has yet to pass on."""
         return any(map(self._host.process.tables().get, OWED))
 
+    @override
     def last_event(self) -> MembershipChanged | None:
         """Return the event of this member's own leave, if the application has not consumed it."""
         host = self._host

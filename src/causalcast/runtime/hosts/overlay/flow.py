@@ -13,7 +13,7 @@ of a crash keeps working.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import NoRoomError, ProcessId
 from causalcast.runtime.hosts.overlay.session import Session
@@ -34,6 +34,7 @@ class OverlayFlow(FlowControl):
         self._full_since: float | None = None
         """When a broadcast was first blocked by a full send window while this member had no neighbour."""
 
+    @override
     def has_room(self) -> bool:
         """Return whether a broadcast may be sent now."""
         host = self._host
@@ -43,6 +44,7 @@ class OverlayFlow(FlowControl):
             return host.congestion.allowance > 0 and watch.full <= watch.paced and host.own_messages.has_room
         return not watch.full and host.own_messages.has_room
 
+    @override
     def raise_if_stuck(self) -> None:
         host = self._host
         if host.own_messages.has_room or not host.detector.alone or host.settings.policy.drops_when_alone:
@@ -53,6 +55,7 @@ class OverlayFlow(FlowControl):
             raise NoRoomError(f"{host.name} has no room to send: it waits for {self.obstacle}")
 
     @property
+    @override
     def obstacle(self) -> str:
         """A description of what currently blocks a broadcast."""
         host = self._host

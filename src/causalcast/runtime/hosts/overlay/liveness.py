@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import Delivered, MembershipChanged, ProcessId, Tag
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
@@ -33,16 +33,20 @@ class OverlayLiveness(Liveness):
             host.after_input()
 
     @property
+    @override
     def suspects(self) -> dict[ProcessId, float]:
         return self._host.detector.silent
 
     @property
+    @override
     def watched(self) -> Collection[ProcessId]:
         return self._host.mesh.neighbours()
 
+    @override
     def refusal(self, name: ProcessId) -> str:
         return self._host.detector.refusals.get(name, "")
 
+    @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
         host = self._host
         yield from host.mesh.uncarried()
@@ -53,6 +57,7 @@ class OverlayLiveness(Liveness):
             for peer, length in host.layer.withheld_counts().items():
                 yield Unacknowledged(("withheld", peer), delivered, length, (peer,))
 
+    @override
     def is_between_links(self, peer: ProcessId) -> bool:
         host = self._host
         is_linked = host.mesh.is_connected(peer) and (host.layer is None or host.layer.is_safe(peer))

@@ -11,7 +11,7 @@ import secrets
 import time
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
 from causalcast.protocols.overlay.membership.partial_view import Overlay
@@ -128,17 +128,21 @@ class OverlayMembership(Membership):
             host.overlay.meet(peer)
             host.after_input()
 
+    @override
     def force_bootstrap(self) -> None:
         self._host.bootstrap.force()
 
     @property
+    @override
     def counted(self) -> Collection[ProcessId]:
         host = self._host
         return {*host.mesh.neighbours(), *host.mesh.missing}
 
+    @override
     def known_members(self) -> Iterable[ProcessId]:
         return self._host.mesh.book.living()
 
+    @override
     def evicted_s(self, peer: ProcessId) -> float | None:
         host = self._host
         settings = host.settings
@@ -149,6 +153,7 @@ class OverlayMembership(Membership):
             grace_s=settings.grace_period,
         )
 
+    @override
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.mesh.book.address(peer)
 
@@ -200,5 +205,6 @@ class OverlayMembership(Membership):
         if peer == self._contact:
             self._contact = None
 
+    @override
     def eviction(self) -> EvictedError:
         raise AssertionError("an overlay does not evict members")

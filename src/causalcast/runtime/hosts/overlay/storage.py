@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.runtime.hosts.overlay.saved_state import SavedState, open_saved_state
 from causalcast.runtime.hosts.storage import Storage
@@ -35,13 +35,16 @@ class OverlayStorage(Storage):
             self._saved = await open_saved_state(host.settings.journal, owner, host, host.replicated_rows, host.layer)
 
     @property
+    @override
     def unwritable(self) -> str:
         return "" if self._saved is None else self._saved.obstacle
 
+    @override
     async def secure(self, *, on_disk: bool = False) -> None:
         if self._saved is not None:
             await self._saved.commit()
 
+    @override
     def try_commit(self, on_end: Callable[[bool], object], *, may_block: bool) -> bool:
         if self._saved is not None:
             self._saved.request(on_end)

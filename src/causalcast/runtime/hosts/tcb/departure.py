@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, cast, override
 
 from causalcast.model import Lost, MembershipChanged, ProcessId
 from causalcast.protocols.tcb.protocol import TCBProtocol
@@ -51,6 +51,7 @@ class TCBDeparture(Departure):
                 host.log(logging.WARNING, f"{len(origins):,} messages that {senders} had sent {fate}")
         host.perform(inputs.Noticed(None, losses))
 
+    @override
     async def wait_until_safe_to_leave(self) -> None:
         host = self._host
         await host.reachability.wait_for_listener()
@@ -71,12 +72,14 @@ class TCBDeparture(Departure):
         return self._shared
 
     @property
+    @override
     def has_unacknowledged(self) -> bool:
         host = self._host
         acknowledged = self.count_acknowledged()
         is_leave_heard = host.membership.stage is MemberStage.LEAVING and self.is_leave_heard(has_finished=False)
         return not (host.membership.left or is_leave_heard) and host.protocol.delivered(host.name) > acknowledged
 
+    @override
     async def wait_until_acknowledged(self, is_futile: Callable[[], bool]) -> bool:
         host = self._host
         acknowledged = self.count_acknowledged()
@@ -98,14 +101,17 @@ class TCBDeparture(Departure):
             await poll_until(lambda: self.count_acknowledged() >= sent or is_over())
         return self.count_acknowledged() >= sent
 
+    @override
     def delivers_to_late_peer(self, *, was_running: bool) -> bool:
         # The first process to use a name among the `peers` receives all messages, even if it starts late.
         return bool(self._host.settings.peers)
 
+    @override
     def is_known_to_leave(self, peer: ProcessId) -> bool:
         host = self._host
         return host.protocol.has_left(peer) or peer not in host.protocol.known
 
+    @override
     def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:
         group = cast("TCBHost", successor).protocol
         return lambda origin, _, counter: self._may_lack(group, origin, counter)
@@ -124,6 +130,7 @@ class TCBDeparture(Departure):
         # count of messages is known.
         return bool(has.runs) or counter > has.count
 
+    @override
     def is_leave_heard(self, *, has_finished: bool) -> bool:
         host = self._host
         others = host.protocol.present()
@@ -132,6 +139,7 @@ class TCBDeparture(Departure):
             return any(name in links and links[name].incarnation and not self._lacks(links[name]) for name in others)
         return host.membership.stage is not MemberStage.MEMBER
 
+    @override
     async def finish(self) -> None:
         """Leave the group if closing is permanent, and wait until the other members have this member's messages."""
         host = self._host
@@ -194,6 +202,7 @@ class TCBDeparture(Departure):
             return False
         return not (link.incarnation and any(other.connected for other in host.links.values()))
 
+    @override
     def last_event(self) -> MembershipChanged | None:
         """Return the event of this member's own leave if it was not consumed, even if the leave is incomplete."""
         host = self._host

@@ -29,7 +29,7 @@ import asyncio
 import math
 import time
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 from causalcast.model import NoRoomError, ProcessId
 from causalcast.runtime.hosts.durable.flow import DurableFlow
@@ -169,6 +169,7 @@ class TCBFlow(DurableFlow):
         """Return the members that have no connection, or have missed their heartbeats."""
         return tuple(name for name in self._host.protocol.present() if not self._last_heard.is_heard(name))
 
+    @override
     def raise_if_stuck(self) -> None:
         """Raise `NoRoomError` if the backlog for an unreachable member is full, and it was not evicted in time."""
         if self._full_since is not None and time.monotonic() - self._full_since > VOTING_S and self.is_out_of_room:
@@ -232,6 +233,7 @@ class TCBFlow(DurableFlow):
         self._soon = None
         self.park_those_behind()
 
+    @override
     def has_room(self) -> bool:
         host = self._host
         # Keep this one expression, because it runs for every send. `obstacle` reports which condition fails.
@@ -247,9 +249,11 @@ class TCBFlow(DurableFlow):
             and not self.is_declared_full
         )
 
+    @override
     def shows_room(self) -> bool:
         return (self.allowance > 0 or all(each > 0 for each in self.allowances().values())) and self.has_room()
 
+    @override
     def renew_allowance(self) -> bool:
         """Compute how many more messages the slowest member allows, and return whether that is at least one."""
         host = self._host
@@ -258,6 +262,7 @@ class TCBFlow(DurableFlow):
             host.acknowledgements.requests.ask_the_rest(host.name, host.protocol.delivered(host.name))
         return self.allowance > 0
 
+    @override
     def on_no_room(self) -> None:
         self.park_those_behind()
 
@@ -274,6 +279,7 @@ class TCBFlow(DurableFlow):
         host.notify()
 
     @property
+    @override
     def obstacle(self) -> str:
         host = self._host
         # Report the member's own disk first, since no other remedy helps before the disk works.
@@ -292,6 +298,7 @@ class TCBFlow(DurableFlow):
         return "a joiner to be given the state"
 
     @property
+    @override
     def obstacle_kind(self) -> ObstacleKind:
         host = self._host
         if host.storage.unwritable or host.pages.trouble:

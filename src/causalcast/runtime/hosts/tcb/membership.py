@@ -15,7 +15,7 @@ import asyncio
 import logging
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 import msgspec
 
@@ -51,6 +51,7 @@ class TCBMembership(DurableMembership):
         """The former members whose links end after `DROP_LINK_S`, each with its close code and its timer."""
 
     @property
+    @override
     def members(self) -> tuple[ProcessId, ...]:
         """The members that this process knows, including itself unless it has left, failed or been evicted."""
         host = self._host
@@ -63,6 +64,7 @@ class TCBMembership(DurableMembership):
         return self.stage is MemberStage.MEMBER
 
     @property
+    @override
     def is_leaving(self) -> bool:
         return self.left or self.stage is MemberStage.LEAVING
 
@@ -144,9 +146,11 @@ class TCBMembership(DurableMembership):
             host.inbox.queue.pop()
         host.protocol.revive()
 
+    @override
     def _remove(self, identity: ProcessId) -> None:
         self._host.perform(inputs.Suspected(identity))
 
+    @override
     def force_bootstrap(self) -> None:
         self._host.bootstrap.force()
 
@@ -160,9 +164,11 @@ class TCBMembership(DurableMembership):
             raise NotAMemberError(f"{host.name} is joining or leaving, and has no state to replace")
 
     @property
+    @override
     def has_duplicate_name(self) -> bool:
         return self._host.forks.split_brain.has_duplicate_name
 
+    @override
     def eviction(self) -> EvictedError:
         host = self._host
         # A member that has lost state and has no journal lists the messages of all origins, since nothing carries the
@@ -175,16 +181,20 @@ class TCBMembership(DurableMembership):
         )
 
     @property
+    @override
     def counted(self) -> Collection[ProcessId]:
         return self._host.protocol.present()
 
     @property
+    @override
     def split_off(self) -> Mapping[ProcessId, Address]:
         return self._host.forks.split_brain.related_members()
 
+    @override
     def address_of(self, peer: ProcessId) -> Address | None:
         return self._host.mesh.address_of(peer)
 
+    @override
     def first_event(self) -> MembershipChanged | None:
         event = super().first_event()
         if event is not None:
@@ -250,6 +260,7 @@ class TCBMembership(DurableMembership):
         elif not self.has_ended:
             host.perform(inputs.Expelled(link.peer))
 
+    @override
     def outdated(self, peer: ProcessId, reason: str) -> None:
         host = self._host
         if self.is_member and host.protocol.accepts(peer):

@@ -5,7 +5,7 @@ Any other timer shows that the protocol waits for a peer, so setting one also wa
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.protocols import Timer
 from causalcast.protocols.tcb.state.phantoms import PHANTOM_TIMER
@@ -20,6 +20,7 @@ class TCBTimers(Timers):
 
     _host: TCBHost
 
+    @override
     def start(self, delay_ns: int, timer: Timer) -> None:
         host = self._host
         if timer == PHANTOM_TIMER:
@@ -36,11 +37,13 @@ class TCBTimers(Timers):
             delay_ns = round(delay_ns * host.settings.phantom_slowdown(len(host.links) + 1))
         super().start(delay_ns, PHANTOM_TIMER)
 
+    @override
     def cancel(self, timer: Timer) -> None:
         if timer == PHANTOM_TIMER:
             self._host.deferral.cancel()
         super().cancel(timer)
 
+    @override
     def cancel_all(self) -> None:
         self._host.deferral.cancel()
         super().cancel_all()

@@ -6,7 +6,7 @@ peer is full, its frames are dropped. That peer stays a member, and repairs its 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from causalcast.model import ProcessId
 from causalcast.runtime.hosts.fixed.flow import FixedFlow
@@ -25,9 +25,11 @@ class VCubeFlow(FixedFlow):
     _host: VCubeHost
     paces_topics = True
 
+    @override
     def has_room(self) -> bool:
         return super().has_room() and self._host.pubsub.queued_bytes < RETAINED_BYTES
 
+    @override
     def has_room_in(self, topic: str) -> bool:
         # A topic whose subscriber is slow may have used up the budget. Each other topic can still go on.
         return self.has_room() or (
@@ -35,17 +37,20 @@ class VCubeFlow(FixedFlow):
         )
 
     @property
+    @override
     def obstacle(self) -> str:
         if self.full:
             return super().obstacle
         names = ", ".join(sorted({name for awaited in self._host.pubsub.awaited().values() for name in awaited}))
         return f"{names}, or subscribers behind them, to acknowledge earlier messages"
 
+    @override
     def _full_link_of_suspect(self) -> DurableLink | None:
         # A peer that has just come back is still suspected until the failure detector's next poll.
         silent = (link for link in self.full if link.full and link.peer in self._host.liveness.detector.silent)
         return min((link for link in silent if not link.connected), key=lambda link: link.peer, default=None)
 
+    @override
     def _evict(self, peer: ProcessId) -> None:
         host = self._host
         host.perform(Lapsed(peer))

@@ -8,7 +8,7 @@ join, which must be its first event.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from msgspec.structs import replace
 
@@ -34,18 +34,22 @@ class VCubeLiveness(FixedLiveness):
         super().__init__(host, mesh)
         self._slow_subscribers = SlowSubscribers()
 
+    @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
         host = self._host
         for each in super().unacknowledged(counts):
             yield each._replace(peers=tuple(map(host.membership.identity_of, each.peers)))
         yield from self._slow_subscribers.unacknowledged(host.pubsub, host.membership.identity_of)
 
+    @override
     def probe_laggards(self) -> None:
         self._slow_subscribers.probe(self._host.pubsub, self._host.mesh)
 
+    @override
     def is_behind_on(self, peer: ProcessId) -> bool:
         return super().is_behind_on(member_name(peer))
 
+    @override
     def _suspicion_changed(self, peer: ProcessId) -> None:
         host = self._host
         super()._suspicion_changed(peer)
@@ -53,6 +57,7 @@ class VCubeLiveness(FixedLiveness):
         if peer not in self.detector.silent:
             host.departure.note_return(peer)
 
+    @override
     def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
         host = self._host
         # A successor's first event is its own join.
@@ -60,6 +65,7 @@ class VCubeLiveness(FixedLiveness):
         return None if is_entering or host.membership.is_evicted else super().announce_suspicions(unstarted)
 
     @property
+    @override
     def watched(self) -> Collection[ProcessId]:
         host = self._host
         # A suspected peer may answer on a connection that ends at once. Keep watching it, so that the application is
@@ -68,24 +74,31 @@ class VCubeLiveness(FixedLiveness):
         return announced.union(host.membership.identities(super().watched))
 
     @property
+    @override
     def suspects(self) -> dict[ProcessId, float]:
         return {self._host.membership.identity_of(peer): seconds for peer, seconds in super().suspects.items()}
 
+    @override
     def connected(self) -> list[ProcessId]:
         return self._host.membership.identities(super().connected())
 
+    @override
     def is_connected(self, name: ProcessId) -> bool:
         return super().is_connected(self._host.membership.name_of(name))
 
+    @override
     def refusal(self, name: ProcessId) -> str:
         return super().refusal(self._host.membership.name_of(name))
 
+    @override
     def heard_s(self, name: ProcessId) -> float | None:
         return super().heard_s(self._host.membership.name_of(name))
 
+    @override
     def link_health(self, peer: ProcessId) -> LinkHealth:
         return super().link_health(self._host.membership.name_of(peer))
 
+    @override
     def _raw_link_states(self) -> tuple[LinkState, ...]:
         host = self._host
         states = (state for state in super()._raw_link_states() if not host.links[state.peer].fate)
@@ -105,6 +118,7 @@ class VCubeLiveness(FixedLiveness):
         # connection.
         self.peers.announced.discard(self._host.membership.identity_of(peer))
 
+    @override
     def knows_who_is_there(self) -> bool:
         # An ended link can reopen, so it is harmless if this member is in the minority partition.
         return True

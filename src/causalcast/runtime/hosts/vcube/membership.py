@@ -19,7 +19,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import TYPE_CHECKING, Final, Literal, cast, override
 
 from causalcast.model import EvictedError, MembershipChanged, ProcessId
 from causalcast.model.roster import SUFFIX_BITS, member_name
@@ -53,6 +53,7 @@ class VCubeMembership(FixedMembership):
         """Whether the host has started, and has not begun to close."""
 
     @property
+    @override
     def must_rejoin(self) -> bool:
         """Whether the journal is that of an incarnation that has ended."""
         return self._host.pubsub.has_ended
@@ -135,12 +136,15 @@ class VCubeMembership(FixedMembership):
         return {link.peer for link in met or links if not link.fate}
 
     @property
+    @override
     def counted(self) -> Collection[ProcessId]:
         return self.known_peers()
 
+    @override
     def evicted_s(self, peer: ProcessId) -> float | None:
         return 0.0 if self._host.links[peer].departed else None
 
+    @override
     def outdated(self, peer: ProcessId, reason: str) -> None:
         host = self._host
         if self.is_evicted or not self.is_running:
@@ -156,6 +160,7 @@ class VCubeMembership(FixedMembership):
         host.liveness.detector.stop()
         host.loop.call_soon(host.hang_up, "it is out of the group")
 
+    @override
     def eviction(self) -> EvictedError:
         group = self._host.group
         return EvictedError(
@@ -176,10 +181,12 @@ class VCubeMembership(FixedMembership):
         return [self.identity_of(peer) for peer in peers if not self._host.links[peer].fate]
 
     @property
+    @override
     def identity(self) -> ProcessId:
         return self._host.pubsub.origin
 
     @property
+    @override
     def members(self) -> tuple[ProcessId, ...]:
         return tuple(sorted((self.identity, *self.identities(self._host.links))))
 
@@ -205,6 +212,7 @@ class VCubeMembership(FixedMembership):
         host.perform(Lapsed(peer, fate))
         host.gossip.review_soon()
 
+    @override
     def _remove(self, identity: ProcessId) -> None:
         self.end(self.name_of(identity), "evicted")
 

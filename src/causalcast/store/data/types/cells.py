@@ -3,6 +3,9 @@
 A patch of bytes is a tuple that begins with one of the five codes below. A patch of a score is a float to add.
 """
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 import math

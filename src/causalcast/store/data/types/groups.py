@@ -17,6 +17,9 @@ arrive in ascending order: the entries that one site has added since it last fou
 position has bounds for each lane. Entries that nothing can overtake, such as those of a home, share `NO_LANE`.
 """
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 from functools import lru_cache

@@ -1,5 +1,8 @@
 """A list as a `Value`, with the timestamps of its long pushes."""
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 from typing import Any

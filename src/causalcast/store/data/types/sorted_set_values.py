@@ -1,5 +1,8 @@
 """A sorted set as a `Value`, with its members in order of score."""
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 from collections.abc import Iterator

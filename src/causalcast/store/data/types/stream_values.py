@@ -1,5 +1,8 @@
 """A stream as a `Value`: its entries, tops and lanes, and the index of its consumer groups."""
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 from collections.abc import Callable

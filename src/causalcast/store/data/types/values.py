@@ -3,6 +3,9 @@
 A new type is a subclass of `Value` with a letter of its own in `kinds.KINDS`; replication and storage need no change.
 """
 
+# Cython allows no decorator on the methods that it compiles to C.
+# mypy: disable-error-code="explicit-override"
+
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator

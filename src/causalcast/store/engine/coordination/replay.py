@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 import re
 import zlib
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast, override
 
 from causalcast import member_name
 from causalcast.datatypes.core.timeline import clock_of
@@ -104,6 +104,7 @@ class LostHeader(NamedTuple):
     clock: int
     """The hybrid clock of the batch, in microseconds."""
 
+    @override
     def __str__(self) -> str:
         return "{}:{}".format(*self.lost)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from typing import Final
+from typing import Final, override
 
 from causalcast.store.data.operations import LACKS_SCRIPT, Forward
 from causalcast.store.engine.client import Block, Wait
@@ -90,12 +90,14 @@ class Guest(RemoteClient):
             self._waiting.unblock(self)
         return woken.result() if woken.done() else NULL_ARRAY
 
+    @override
     def wake(self, key: bytes) -> None:
         self.note_deadlines(self._args)
         reply = self.engine.execute_woken(self, self._args, key)
         if not isinstance(reply, Block):
             self.resume(reply)
 
+    @override
     def resume(self, reply: Reply) -> None:
         assert self._woken is not None
         self._waiting.unblock(self)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, cast, override
 
 from causalcast import CausalcastError, Group
 from causalcast.store.engine.access.acl import DEFAULT, User, Users
@@ -42,6 +42,7 @@ class Loading(asyncio.Protocol):
         self._setup: list[Arguments] = []
         """The requests that have logged the client in, named it or chosen its protocol."""
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._address = addresses_of(transport)[0]
@@ -50,9 +51,11 @@ class Loading(asyncio.Protocol):
         self._connections[self] = None
         self.hand_over()  # the site may have become ready since it accepted the connection
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.pop(self, None)
 
+    @override
     def data_received(self, data: bytes) -> None:
         self._received += len(data)
         if self._received <= MAX_REQUEST_BYTES:

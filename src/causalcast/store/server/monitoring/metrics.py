@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 from prometheus_client import Metric
 from prometheus_client.registry import Collector
@@ -93,6 +93,7 @@ class StoreCollector(Collector):
         self._server = server
         self._loop = asyncio.get_running_loop()
 
+    @override
     def collect(self) -> Iterator[Metric]:
         try:
             figures = asyncio.run_coroutine_threadsafe(self._figures(), self._loop).result(ANSWER_SECONDS)
