@@ -18,7 +18,7 @@ _CONSTANTS: Final = {"true": True, "True": True, "false": False, "False": False,
 
 
 def split(text: str) -> tuple[str, dict[str, Any]]:
-    """The name and the parameters in `NAME(key=value, ...)`. Nothing is evaluated. Raises `LoadError`."""
+    """Parse `NAME(key=value, ...)` into a stack name and its parameters, evaluating nothing. Raises `LoadError`."""
     if not text.endswith(")"):
         return text, {}
     name, _, rest = text.rpartition("(")

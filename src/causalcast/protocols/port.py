@@ -74,7 +74,7 @@ class WireMessage(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 @functools.cache
 def _may_contain_frames(kind: type) -> bool:
-    """Return whether any field of the struct `kind` is declared as more than scalars and collections of scalars."""
+    """Return whether the struct `kind` may nest messages: a field is neither a scalar nor a collection of scalars."""
     try:
         hints = [field.type for field in msgspec.structs.fields(kind)]
     except NameError, AttributeError, TypeError:  # the annotation names a type that is not importable at run time

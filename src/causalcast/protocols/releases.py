@@ -6,7 +6,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 Release: TypeAlias = tuple[int, ...]
-"""The three numbers of a version. Compare it by `<` or `>=` with the release that brought a rule."""
+"""A release as the three numbers of its version. Compare it by `<` or `>=` with the release that introduced a rule."""
 
 CURRENT: Final[Release] = (sys.maxsize,)
 """The pseudo-release of the running code, which compares greater than every real release."""

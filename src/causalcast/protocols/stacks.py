@@ -77,7 +77,7 @@ class Stack:
     recovers: bool = False
     """Whether the stack's processes can be restored from a snapshot: the ordering is `Recoverable`."""
     one_order: bool = False
-    """Whether topics are labels within one causal order, with counters that run over all of them."""
+    """Whether topics are only labels within one causal order, so a member has one message counter for all topics."""
     survives_crashes: bool = True
     """False for baselines without repair, which guarantee agreement (P2) only in runs without a crash."""
     sockets: Literal["service", "fixed", "experiment"] = "experiment"
@@ -360,7 +360,10 @@ class StackProcess(BaseProcess):
 
 
 class RelayingProcess(StackProcess):
-    """A process whose dissemination is told of suspicions, in every topic: see `Stack.relays`."""
+    """A process that tells its dissemination layer of suspected crashes, so that it relays the suspects' messages.
+
+    This holds in every topic; see `Stack.relays`.
+    """
 
     __slots__ = ()
 

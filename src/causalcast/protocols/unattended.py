@@ -32,7 +32,7 @@ evicted it. All others would then have to join again.
 """
 
 OUTNUMBERED_S: Final = 86_400.0
-"""The grace period at a LoCaMu node that reaches fewer nodes than it misses, and so may be in a minority."""
+"""The eviction timeout at a LoCaMu node that reaches fewer nodes than it has lost, and so may be in a minority."""
 
 
 def should_evict(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:

@@ -26,10 +26,13 @@ from causalcast.protocols.ordering.fixed_tcb_graph import TaggedMessage
 from causalcast.protocols.port import Port, Timer, WireMessage
 
 KEPT_UNSTABLE: Final = (65_536, 64 * 2**20)
-"""The most unstable messages and payload bytes kept per origin for relaying: as far as a sender can be ahead."""
+"""The most unstable messages and payload bytes kept per origin for relaying.
+
+The limits equal the furthest that a sender can be ahead of its receivers.
+"""
 
 KEPT_LATEST: Final = (4_096, 16 * 2**20)
-"""The most recent messages and payload bytes kept per origin for relaying, if the ordering has no stability."""
+"""How many recent messages and payload bytes are kept per origin for relaying, if causal stability is not tracked."""
 
 TRIM_MESSAGES: Final = 64
 """The number of an origin's messages between two trims of its relay buffer. Exceeding 16 MiB also trims it."""
@@ -45,11 +48,14 @@ class Offer(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=T
     member: str
     last: int
     suffix: int | None = None
-    """The suffix in the ids of the offered messages, if any. The receiver may never have been connected to `member`."""
+    """The suffix that makes the ids of the offered messages unique, if they have one.
+
+    It is sent because the receiver may never have been connected to their origin, `member`.
+    """
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
-    """The sender asks for the messages of `member` above `after`."""
+    """A request to relay the messages of `member` whose counters are above `after`."""
 
     member: str
     after: int
@@ -148,7 +154,7 @@ class Relay(Direct):
 
     @override
     def __getstate__(self) -> bytes:
-        # The state-space explorer compares states by this value, which must not depend on the order of arrival.
+        # The model checker compares states by this value, which must not depend on the order of arrival.
         return _encode(self.snapshot())
 
     @override
@@ -195,7 +201,7 @@ class Relay(Direct):
             self._to_offer.add(origin)
 
     def _counter(self, message: Any) -> int:
-        """Return the origin's counter of `message`, or 0 if it has neither a dot nor a vector and is not buffered."""
+        """Return the sequence number of `message` at its origin, or 0 if it has none and so cannot be relayed."""
         counts = getattr(message, "counts", None)
         return int(getattr(message, "counter", 0) or (counts[self._slots[message.origin]] if counts else 0))
 

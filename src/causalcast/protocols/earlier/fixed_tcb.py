@@ -37,7 +37,7 @@ def message_of(message: WireMessage, sender: ProcessId) -> WireMessage:
             return _dotted(message) if message.origin == sender else Carried((_dotted(message),))
         case Phantom():
             return _spoken(message)
-    # Repair replaces the relay's offers and requests. An empty message keeps the frame's sequence number in use.
+    # `tcb-dynamic` has no relay offers or requests, so an empty message takes over the frame's sequence number.
     return Carried(())
 
 

@@ -19,7 +19,7 @@ from causalcast.protocols.stacks import StackProcess
 
 
 class EarlierOrdering(TreeOrdering, Earlier):
-    """LoCaMu's ordering before 0.8.0, in which message ids have no suffix."""
+    """LoCaMu's ordering before 0.8.0, in which message ids have no suffix to tell incarnations apart."""
 
     __slots__ = ()
     before = (0, 8)
@@ -30,7 +30,7 @@ class EarlierOrdering(TreeOrdering, Earlier):
 
 
 class EarlierNeighbourhood(Neighbourhood, Earlier):
-    """LoCaMu before 0.7.0: a peer that has never reported counts as unheard, even if it joined below this node."""
+    """LoCaMu before 0.7.0, in which every neighbour's first report is awaited, even if it joined below this node."""
 
     __slots__ = ()
     before = (0, 7)
@@ -41,7 +41,7 @@ class EarlierNeighbourhood(Neighbourhood, Earlier):
 
 
 class RepeatingRouting(RoutedLoCaMu, Earlier):
-    """LoCaMu's routing before 0.11.0, in which a node remembers nothing of a topic that it has stopped carrying."""
+    """LoCaMu's routing before 0.11.0, in which a node keeps no counters for a topic that it has stopped forwarding."""
 
     __slots__ = ()
     before = (0, 11)
@@ -52,9 +52,10 @@ class RepeatingRouting(RoutedLoCaMu, Earlier):
 
 
 class EarlierRouting(RoutedLoCaMu, Earlier):
-    """LoCaMu's routing before 0.6.0: fences never end, and a node that stops carrying a topic leaves no tombstone.
+    """LoCaMu's routing before 0.6.0, in which a node that stops forwarding a topic leaves no tombstone.
 
-    As in `RepeatingRouting`, a node also remembers nothing of such a topic.
+    As in `RepeatingRouting`, a node also remembers nothing of such a topic. A fence (a ban on a peer's messages until
+    that peer answers) never ends.
     """
 
     __slots__ = ()
@@ -66,11 +67,11 @@ class EarlierRouting(RoutedLoCaMu, Earlier):
 
     @override
     def _end_fences(self) -> None:
-        """Do nothing, since releases before 0.6.0 never remove a routing fence."""
+        """Do nothing, since releases before 0.6.0 never lift a fence (a ban on a peer's messages in a topic)."""
 
     @override
     def _unname_the_vouched(self) -> None:
-        """Do nothing: before 0.6.0, a child's `Named` entry stays in a route even after its voucher has reported."""
+        """Do nothing: before 0.6.0, an unreached child stays in a topic's route after an ancestor confirms for it."""
 
     @override
     def _needs_tombstone(self, path: str, topic: str) -> bool:

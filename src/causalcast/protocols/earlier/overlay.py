@@ -28,7 +28,7 @@ class EarlierPlumtree(Plumtree, Earlier):
 
 
 class EarlierCPTCast(CPTCast, Earlier):
-    """CPTCast before 0.10.0: a duplicate prunes only an eager link, and such a link sends queued messages in full."""
+    """CPTCast before 0.10.0: a duplicate prunes only an eager (tree) link, which sends its queued messages in full."""
 
     __slots__ = ()
     before = (0, 10)

@@ -7,7 +7,9 @@ from causalcast.protocols.releases import Release
 
 
 class Earlier:
-    """A mixin without attributes for subclasses that restore an earlier release's rules. It follows the live class.
+    """A mixin for the subclasses that restore an earlier release's rules.
+
+    It has no attributes, and is listed after the current class among the bases.
 
     Python can change an object's class only to one with the same attributes, so each subclass has empty `__slots__`.
     """

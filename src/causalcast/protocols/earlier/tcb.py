@@ -66,18 +66,18 @@ class EarlierEvictions(Evictions, Earlier):
 
 
 class EarlierLedger(DotLedger, Earlier):
-    """The ledger before 0.8.0, in which message ids have no suffix."""
+    """The record of known messages (ledger) before 0.8.0, when message ids had no suffix to tell incarnations apart."""
 
     __slots__ = ()
     before = (0, 8)
 
     @override
     def learn_suffix(self, name: ProcessId) -> None:
-        """Do nothing, since releases before 0.8.0 have no suffixes in message ids."""
+        """Do nothing, since before 0.8.0 message ids have no suffix to tell incarnations apart."""
 
 
 class EarlierOrdering(TCBOrdering, Earlier):
-    """The ordering before 0.8.0, in which a restart replaces the run number that was to announce the id suffix."""
+    """The ordering before 0.8.0, in which a restart before a member's first message discards its message id suffix."""
 
     __slots__ = ()
     before = (0, 8)
@@ -122,7 +122,7 @@ class EarlierVotes(Votes, Earlier):
 
 
 class EarlierRepair(DotRepair, Earlier):
-    """Repair before 0.6.0: an unknown member may supply no dots of members under eviction.
+    """Repair before 0.6.0, which refuses the messages of a member under eviction if an unknown member supplies them.
 
     Such a member is also refused without waiting for an eviction report.
     """
@@ -140,7 +140,7 @@ class EarlierRepair(DotRepair, Earlier):
 
 
 class EarlierMulticast(Multicast, Earlier):
-    """Multicast before 0.6.0: one member's report that a payload is lost does not replace the others' answers."""
+    """Multicast before 0.6.0: a member waits for all answers about a missing payload, even if one declares it lost."""
 
     __slots__ = ()
     before = (0, 6)
@@ -162,7 +162,7 @@ class EarlierWants(Wants, Earlier):
 
 
 class EarlierJoins(Joins, Earlier):
-    """Joins before 0.1.1: a joiner needs a `Welcome` from every member, each with all dots that the joiner lacks."""
+    """Joins before 0.1.1: a joiner needs an acknowledgement from every member, each with all dots that it lacks."""
 
     __slots__ = ()
     before = (0, 1, 1)

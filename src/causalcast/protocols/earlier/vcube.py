@@ -17,7 +17,10 @@ from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 
 class EarlierReuseWatch(ReuseWatch, Earlier):
-    """Counter reuse detection before 0.12.0: only a wave's last message is compared, and only with a retained wave."""
+    """Detection of reused counters before 0.12.0: only the last message of a batch (wave) is checked.
+
+    It is compared only with a batch that is still stored.
+    """
 
     __slots__ = ()
     before = (0, 12)

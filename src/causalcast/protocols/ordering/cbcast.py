@@ -76,7 +76,7 @@ class CBCAST:
         """Nothing to do: a static group is complete from the start."""
 
     def broadcast(self, payload: bytes) -> Tag:
-        """Send `payload` with the vector of what the application has taken."""
+        """Broadcast `payload` with the version vector of the messages that the application has consumed."""
         taken = self._taken
         taken[self._my_slot] += 1
         self._delivered[self._my_slot] += 1
@@ -186,7 +186,7 @@ class CBCAST:
 
     @property
     def operations(self) -> int:
-        """The work done so far: the vector's length for each check of whether a message is deliverable."""
+        """The number of operations so far: each check of whether a message is deliverable counts one per member."""
         return self._meter.count
 
     def snapshot(self) -> bytes:

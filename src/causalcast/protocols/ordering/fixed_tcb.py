@@ -114,14 +114,14 @@ class TCB:
         """Each member's graph nodes that are delivered and not yet stable, in order."""
         self._stable: tuple[int, ...] = (0,) * size
         self._heard: list[tuple[int, ...]] = [self._stable] * size
-        """The version vector that each member has acknowledged by its latest applied message or phantom."""
+        """The version vector that each member has acknowledged by its latest message or explicit acknowledgement."""
         self._meter = Meter()
         self._lanes = narrowest(size)
         self._all_have = self._minima()
         self._pending = [0] * size
         self._phantoms: dict[int, Phantom] = {}
         self._awaited: dict[int, int] = {}
-        """For each member, the lowest counter whose delivery may make a queued phantom applicable or obsolete."""
+        """For each member, the lowest counter whose delivery may unblock or supersede a queued acknowledgement."""
 
     # ------------------------------------------------------------------ the application's side
 
@@ -169,7 +169,10 @@ class TCB:
             del self._graph[tag.origin, tag.counter]
 
     def timer(self, timer: Timer) -> None:
-        """Acknowledge consumed messages with a phantom, unless a broadcast has done so (algorithm 10, stabPhantom)."""
+        """Send an acknowledgement (phantom) of consumed messages, unless a broadcast has acknowledged them.
+
+        This is stabPhantom in algorithm 10.
+        """
         if self._idle.must_speak(timer):
             self._phantoms_sent += 1
             counter = self._taken[self._my_slot] + 1
@@ -179,7 +182,7 @@ class TCB:
     # ------------------------------------------------------------------ the middleware's side
 
     def receive(self, message: BroadcastMessage) -> None:
-        """Handle another member's message (algorithm 9, receive) or phantom (algorithm 11)."""
+        """Handle another member's message (algorithm 9, receive) or acknowledgement (phantom, algorithm 11)."""
         if type(message) is not TaggedMessage:
             if isinstance(message, Phantom):
                 self._receive_phantom(message)
@@ -198,8 +201,8 @@ class TCB:
         ):
             self._receive_message(message)
             return
-        # The message depends only on its origin's previous message, as is usual in a burst. So it passes `_check`, and
-        # its vector differs in one count from the vector that its origin last acknowledged.
+        # The message depends only on its origin's previous message, as is usual in a burst. So it needs no validation,
+        # and its version vector differs in one count from the vector that its origin last acknowledged.
         origin = last[0]
         slot = self._slots[origin]
         heard = [*self._heard[slot]]
@@ -358,7 +361,7 @@ class TCB:
             self._apply_phantoms()
 
     def _pasts(self, context: Iterable[RawDot]) -> list[int]:
-        """Return the packed vectors of the dots of a delivered `context`, skipping pruned, stable dots."""
+        """Return the packed version vectors of the predecessors in `context` that are still in the causal graph."""
         return [before.past for before in map(self._graph.get, context) if before is not None]
 
     def _past(
@@ -420,7 +423,7 @@ class TCB:
         return Minima(self._lanes, heard, self._meter, 1 << (len(self._roster) - 1).bit_length())
 
     def _widen(self) -> None:
-        """Repack all vectors for larger counts."""
+        """Repack all version vectors with more bits per count, so that larger counts fit."""
         old = self._lanes
         self._lanes = self._lanes.wider()
         for node in self._graph.values():
@@ -439,7 +442,7 @@ class TCB:
             self._apply_phantoms()
 
     def _apply_phantoms(self) -> None:
-        """Apply every phantom whose causal past is delivered, and drop any that a later message has superseded."""
+        """Apply each acknowledgement (phantom) whose causal past is delivered, and drop any that is superseded."""
         delivered = self._delivered
         for slot, phantom in list(self._phantoms.items()):
             spoken = delivered[slot]
@@ -449,7 +452,7 @@ class TCB:
                 self._meter.count += len(phantom.context)
                 if any(delivered[self._slots[origin]] < counter for origin, counter in phantom.context):
                     continue
-                # An older phantom with this counter may arrive again, so never lower the member's acknowledged vector.
+                # An older acknowledgement (phantom) may arrive again, so never lower the member's acknowledged vector.
                 _, past = self._past(slot, spoken, phantom, self._pasts(phantom.context))
                 past = self._lanes.join(past, [self._all_have.of(slot)])
                 self._hear(slot, self._lanes.unpack(past), past)
@@ -457,7 +460,10 @@ class TCB:
         self._await()
 
     def _await(self) -> None:
-        """Record in `_awaited` what each phantom waits for: its origin's next message, and its first missing cause."""
+        """Record the messages on which each queued acknowledgement (phantom) waits.
+
+        These are its origin's next message and its first missing cause.
+        """
         delivered = self._delivered
         self._awaited = {slot: delivered[slot] + 1 for slot in self._phantoms}
         for phantom in self._phantoms.values():
@@ -496,10 +502,10 @@ class TCB:
         return len(self._nodes())
 
     def words(self) -> int:
-        """Return the words of metadata in the graph, the members' vectors, their minimum tree and queued phantoms."""
+        """Return the size in words of the causal graph, all version vectors and the queued acknowledgements."""
         members = len(self._roster)
         packed_words = self._lanes.words
-        own_vectors = 3 * members  # the consumed, delivered and stable vectors
+        own_vectors = 3 * members  # the consumed, delivered and stable version vectors
         tournament = 2 * (1 << (members - 1).bit_length()) * packed_words
         phantoms = sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())
         return kept_words_of(self._nodes(), packed_words) + own_vectors + members * members + tournament + phantoms

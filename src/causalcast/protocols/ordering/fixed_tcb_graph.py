@@ -93,7 +93,10 @@ def printed_words_of(graph: Mapping[RawDot, GraphNode]) -> int:
 def lines_of(
     graph: Mapping[RawDot, GraphNode], roster: Roster, heard: Sequence[Sequence[int]], my_slot: int
 ) -> list[str]:
-    """Format `graph` as sorted lines `dot stage bits`. `heard` has the other members' acknowledged vectors, by slot."""
+    """Format `graph` as one sorted line per node, with its dot, stage and bits.
+
+    `heard` has the other members' acknowledged version vectors, in roster order.
+    """
     lines = []
     for node in sorted(graph.values(), key=lambda node: (node.slot, node.counter)):
         bits = [node.bits >> slot & 1 for slot in range(len(roster))]

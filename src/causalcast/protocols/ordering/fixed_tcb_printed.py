@@ -160,7 +160,10 @@ class PrintedTCBDelivery:
         return node
 
     def _enter(self, dot: RawDot, context: tuple[RawDot, ...]) -> PrintedNode:
-        """Return the node of `dot`, after linking it to each unstable predecessor and setting a bit per missing one."""
+        """Add `dot` to the causal graph with edges to its unstable predecessors, and return its node.
+
+        The node gets one bit for the origin of each missing predecessor.
+        """
         node = self._node(dot)
         self._meter.count += len(context)
         for earlier in context:
@@ -261,7 +264,7 @@ class PrintedTCB(PrintedTCBDelivery):
         self._idle = Idle(port, PHANTOM_TIMER, len(self._roster))
         self._phantoms_sent = 0
         self._phantoms: dict[ProcessId, Phantom] = {}
-        """Each member's latest phantom, while it waits for the delivery of its causal context."""
+        """Each member's latest acknowledgement (phantom), while it waits for the delivery of its causal context."""
 
     @override
     def broadcast(self, payload: bytes) -> Tag:
@@ -295,7 +298,7 @@ class PrintedTCB(PrintedTCBDelivery):
 
     @override
     def receive(self, message: BroadcastMessage) -> None:
-        """Handle another member's message or phantom. Raises `ProtocolViolationError` if it is invalid."""
+        """Handle another member's message or acknowledgement. Raises `ProtocolViolationError` if it is invalid."""
         if isinstance(message, Phantom):
             self._check(message)
             known = self._phantoms.get(message.origin)
@@ -312,7 +315,10 @@ class PrintedTCB(PrintedTCBDelivery):
         self._update_stability(node.dot[0], [node])
 
     def _update_stability(self, member: ProcessId, nodes: Iterable[PrintedNode]) -> None:
-        """Record that `member` has acknowledged `nodes`: clear its bit in them and their past. No bits means stable."""
+        """Record that `member` has acknowledged `nodes` and their causal past, by clearing its bit in each node.
+
+        A node without bits is causally stable.
+        """
         bit = self._bit(member)
         to_visit = list(nodes)
         while to_visit:
@@ -327,7 +333,7 @@ class PrintedTCB(PrintedTCBDelivery):
                 self._stabilize(node)
 
     def _stabilize(self, last: PrintedNode) -> None:
-        """Report `last` and its past as stable, each dot after its predecessors."""
+        """Report the node `last` and its causal past as stable, each dot after its predecessors."""
         path = [(last, iter(last.predecessors))]
         while path:
             node, predecessors = path[-1]
@@ -342,7 +348,7 @@ class PrintedTCB(PrintedTCBDelivery):
             self._port.stable(Tag(*node.dot, (), (), self._roster))
 
     def _apply_phantoms(self) -> None:
-        """Apply each phantom whose past is delivered, and drop any that a later message has superseded."""
+        """Apply each acknowledgement (phantom) whose causal past is delivered, and drop any that is superseded."""
         for origin, phantom in list(self._phantoms.items()):
             if self._is_delivered((origin, phantom.counter)):
                 del self._phantoms[origin]
@@ -359,5 +365,5 @@ class PrintedTCB(PrintedTCBDelivery):
 
     @override
     def words(self) -> int:
-        """Return the words of metadata, including the dot and the context of each queued phantom."""
+        """Return the words of metadata, including the dot and the causal context of each queued acknowledgement."""
         return super().words() + sum(2 + 2 * len(phantom.context) for phantom in self._phantoms.values())

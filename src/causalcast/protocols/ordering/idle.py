@@ -8,7 +8,7 @@ PHANTOM_DELAY_NS: Final = 50_000_000
 """How long an idle member of a small group waits before it acknowledges consumed messages with a phantom."""
 
 PHANTOM_SHARE_NS: Final = 10_000_000
-"""The phantom delay per member in a large group, so that the whole group sends at most 100 phantoms a second."""
+"""The delay per member before an idle member acknowledges, so a large group sends at most 100 phantoms a second."""
 
 
 def phantom_delay_ns(members: int) -> int:
@@ -17,7 +17,7 @@ def phantom_delay_ns(members: int) -> int:
 
 
 def gathering_ns(members: int) -> int:
-    """Return the share of `phantom_delay_ns` that is reserved for the member that gathers and relays all phantoms."""
+    """Return the part of the acknowledgement delay that is reserved for the member that gathers and relays them all."""
     return phantom_delay_ns(members) // 3
 
 
@@ -35,30 +35,33 @@ class Idle:
         self._port = port
         self._timer = timer
         self.is_collected = False
-        """Whether a relay gathers this process's phantoms. They are then sent earlier, to offset the relay's delay."""
+        """Whether a relay gathers this process's acknowledgements, which are then sent earlier to offset its delay."""
         self.news = False
-        """Whether a consumed message awaits acknowledgement by a broadcast or phantom. The timer is set while true."""
+        """Whether a consumed message has yet to be acknowledged.
+
+        The acknowledgement timer is set while this is true.
+        """
 
     def members(self, members: int) -> None:
-        """Set the phantom delay for a group of size `members`."""
+        """Set the delay before an idle member's acknowledgement (phantom), for a group of size `members`."""
         self._delay_ns = phantom_delay_ns(members)
         self._gathering_ns = gathering_ns(members)
 
     def took(self) -> None:
-        """Record that the application has consumed a message, and start the phantom timer unless it is running."""
+        """Record that the application has consumed a message, and start the acknowledgement timer if it is off."""
         if not self.news:
             self.news = True
             head_start_ns = self._gathering_ns if self.is_collected else 0
             self._port.set_timer(self._delay_ns - head_start_ns, self._timer)
 
     def spoke(self) -> None:
-        """Record that a broadcast has acknowledged all consumed messages, and cancel the phantom timer."""
+        """Record that a broadcast has acknowledged all consumed messages, and cancel the acknowledgement timer."""
         if self.news:
             self.news = False
             self._port.cancel_timer(self._timer)
 
     def must_speak(self, timer: Timer) -> bool:
-        """Handle a due `timer`, and return whether a phantom must be sent now."""
+        """Handle a due `timer`, and return whether an acknowledgement (phantom) must be sent now."""
         if timer != self._timer:
             return False
         news = self.news
@@ -66,6 +69,6 @@ class Idle:
         return news
 
     def restore(self, news: bool) -> None:
-        """Restore the state from a snapshot. A pending phantom timer restarts with its full delay."""
+        """Restore the state from a snapshot. A pending acknowledgement timer restarts with its full delay."""
         if news:
             self.took()

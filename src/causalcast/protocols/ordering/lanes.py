@@ -172,7 +172,7 @@ class Minima:
         return True
 
     def rise(self, slot: int, vector: int, column: int, count: int) -> bool:
-        """Replace the vector of `slot`, which has only grown by one in `column`, to `count`.
+        """Replace the vector at the leaf `slot`, in which only the entry `column` has grown, by one, to `count`.
 
         Return whether the overall minimum has changed. This is a fast path of `put`.
         """
@@ -185,16 +185,22 @@ class Minima:
             if tree[index ^ 1] >> lanes.shifts[column] & lanes.mask < count:
                 return False
             index >>= 1
-            # In this column the updated child was the smaller of the two, so the parent's minimum rises by one.
+            # The updated child had the smaller count in this entry, so the parent's minimum rises by one.
             tree[index] += lanes.units[column]
         return True
 
     def replace(self, slot: int, vector: int) -> None:
-        """Replace the vector of `slot` without updating the tree. It must change no count in which it is a minimum."""
+        """Replace the vector at the leaf `slot` without updating the tree of minima.
+
+        The caller must ensure that no minimum changes.
+        """
         self._tree[self._first + slot] = vector
 
     def beside(self, slot: int, column: int) -> int:
-        """Return the count in `column` of the sibling leaf of `slot`. While `slot` exceeds it, no minimum changes."""
+        """Return the entry `column` of the vector at the sibling of the leaf `slot`.
+
+        While the leaf's own entry is larger, raising it changes no minimum.
+        """
         lanes = self._lanes
         return self._tree[self._first + slot ^ 1] >> lanes.shifts[column] & lanes.mask
 

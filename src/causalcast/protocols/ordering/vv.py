@@ -31,7 +31,7 @@ from causalcast.protocols.port import BroadcastMessage, Port
 
 
 class TwoVectorMessage(VectorMessage, frozen=True, array_like=True, gc=False, tag=5):
-    """A message with two version vectors: the middleware's in `counts`, and the application's in `seen`."""
+    """A message with two version vectors: its sender's delivered messages (`counts`) and consumed messages (`seen`)."""
 
     seen: tuple[int, ...]
 
@@ -123,14 +123,14 @@ class VV(CBCAST):
 
 
 class ClassicalVV(VV):
-    """Causal delivery for one process with two vectors: the middleware's for delivery, the application's for tags."""
+    """Causal delivery with two version vectors: of delivered messages for ordering, of consumed messages for tags."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (TwoVectorMessage,)
     _vectors: ClassVar[int] = 2
 
     @override
     def broadcast(self, payload: bytes) -> Tag:
-        """Send `payload` with the vector of what the middleware has delivered and of what the application has taken."""
+        """Broadcast `payload` with the version vectors of the delivered and of the consumed messages."""
         slot = self._my_slot
         self._taken[slot] += 1
         self._delivered[slot] += 1

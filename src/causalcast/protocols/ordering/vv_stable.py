@@ -42,7 +42,10 @@ PHANTOM_TIMER: Final = "vv.phantom"
 
 
 class VectorPhantom(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=6):
-    """An idle member's acknowledgement: the vector of consumed messages in roster order. Its own entry counts sends."""
+    """An idle member's acknowledgement: the version vector of its consumed messages, in roster order.
+
+    The member's own entry counts the messages that it has sent.
+    """
 
     counts: tuple[int, ...]
 
@@ -59,7 +62,7 @@ class StableVV(VV):
         self._matrix: list[Sequence[int]] = [(0,) * size] * size
         self._matrix[self._my_slot] = self._delivered
         self._lowest = [0] * size
-        """For each column of the stability matrix, the index of a row that holds the column's minimum."""
+        """For each origin, the index of a member that has acknowledged the fewest of its messages."""
         self._stable = [0] * size
         self._unstable: dict[tuple[int, int], tuple[int, Tag]] = {}
         """The delivery position and tag of each unstable message, by member index and counter (the thesis's SMap)."""
@@ -68,7 +71,7 @@ class StableVV(VV):
 
     @override
     def broadcast(self, payload: bytes) -> Tag:
-        """Broadcast `payload` with its version vector, which acknowledges all consumed messages and saves a phantom."""
+        """Broadcast `payload` with its version vector, which makes a separate acknowledgement unnecessary."""
         self._idle.spoke()
         tag = super().broadcast(payload)
         self._delivered_one(self._my_slot, tag)
@@ -83,7 +86,7 @@ class StableVV(VV):
 
     @override
     def timer(self, timer: Timer) -> None:
-        """Acknowledge consumed messages with a phantom, unless a broadcast has done so since the timer was set."""
+        """Send an acknowledgement (phantom) of consumed messages, unless a broadcast has acknowledged them."""
         if self._idle.must_speak(timer):
             self._dissemination.broadcast(VectorPhantom(self._me, tuple(self._taken)))
 
@@ -111,12 +114,12 @@ class StableVV(VV):
     def _apply_phantom(self, slot: int) -> None:
         counts = self._phantoms[slot]
         if counts[slot] <= self._delivered[slot]:
-            # The phantom may be older than the member's current row, so take the element-wise maximum.
+            # This acknowledgement may be older than the member's recorded vector, so take the element-wise maximum.
             self._update(slot, tuple(map(max, counts, self._matrix[slot])))
             del self._phantoms[slot]
 
     def _update(self, slot: int, row: Sequence[int]) -> None:
-        """Set the matrix row of the member `slot`, recompute the affected minima, and report newly stable messages."""
+        """Store the acknowledged vector `row` of the member `slot`, and report the messages that become stable."""
         stable = self._stable
         self._matrix[slot] = row
         dots: list[tuple[int, int]] = []
@@ -128,7 +131,10 @@ class StableVV(VV):
             self._port.stable(tag)
 
     def _minima(self, slot: int) -> list[tuple[int, int]]:
-        """Return each column whose minimum the new row of the member `slot` may have changed, with that minimum."""
+        """Return the origins whose stable count may have changed by an acknowledgement of the member `slot`.
+
+        Each origin comes as its column in the matrix clock, with the minimum of that column.
+        """
         lowest = self._lowest
         columns = [column for column, at in enumerate(lowest) if at == slot]
         if lowest[slot] == self._my_slot != slot:
@@ -159,7 +165,10 @@ class StableVV(VV):
 
     @override
     def words(self) -> int:
-        """Return the words of metadata, including the matrix, its minima, queued phantoms and unstable tags."""
+        """Return the words of metadata, including the matrix clock, queued acknowledgements and unstable tags.
+
+        The matrix clock's minima count too.
+        """
         size = len(self._roster)
         stable_map = sum(3 + size + 2 * len(tag.context) for _, tag in self._unstable.values())
         return super().words() + size * size + 2 * size + size * len(self._phantoms) + stable_map
@@ -179,7 +188,7 @@ class StableVV(VV):
 
     @override
     def entries(self, message: BroadcastMessage) -> int:
-        """Return the total number of entries in the version vectors of `message`. A phantom has one vector."""
+        """Return the total number of entries in the version vectors of `message`. An acknowledgement has one vector."""
         return len(message.counts) if isinstance(message, VectorPhantom) else super().entries(message)
 
     def describe(self) -> list[str]:

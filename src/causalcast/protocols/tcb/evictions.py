@@ -58,7 +58,10 @@ if TYPE_CHECKING:
 
 REPORT_TIMER: Final = "tcb-dynamic.report"
 REPORT_NS: Final = 1_000_000_000
-"""The least interval between reports in response to shutdowns or others' reports, while several evictions are open."""
+"""The least interval between this process's eviction reports, while several evictions are under way.
+
+It applies to the reports that answer a member's shutdown or another member's report.
+"""
 
 FINAL_COUNTS: Final = 1024
 """The number of evicted members whose final message count is remembered."""
@@ -121,11 +124,11 @@ class Evictions:
             self._report(self._unreported.pop(0))
 
     def _worth_carrying(self, dots: tuple[Dotted, ...]) -> tuple[Dotted, ...]:
-        """Return the subset of the evicted members' `dots` that an eviction report must carry."""
+        """Select the `dots` of evicted members that an eviction report must include."""
         taken = self._ledger.taken
         _, are_too_many = batch_of(dots)
         if are_too_many:
-            # Omit consumed dots: they are in the report's causal past, so a member that lacks them fetches them.
+            # Omit consumed dots: they precede the eviction report causally, so a member that lacks them fetches them.
             return tuple(dot for dot in dots if dot.counter > taken.get(column_of(dot), 0))
         # Omit consumed eviction reports, since even a few can be large. A member that lacks them fetches them.
         return tuple(dot for dot in dots if type(dot) is not EvictDot or dot.counter > taken.get(column_of(dot), 0))
@@ -142,7 +145,8 @@ class Evictions:
         )
         leavers = [other for other in members.left_and_taken() if other != name]
         if leavers and node.message is not None:
-            # Leaving members still deliver the dots that precede each `Farewell`, which may depend on carried dots.
+            # A leaving member still delivers the dots that precede each acknowledgement of its leave (`Farewell`).
+            # These dots may depend on the evicted member's dots in this report.
             self._membership.port.send(leavers, node.message)
 
     def carry(self, names: Sequence[ProcessId]) -> None:
@@ -177,7 +181,10 @@ class Evictions:
                 self._membership.ordering.accept(dot)
 
     def _has_taken_join_of(self, name: ProcessId) -> bool:
-        """Whether every member that delivers the next local eviction report will know `name` and await its report."""
+        """Whether the join of `name` causally precedes this process's next eviction report.
+
+        Every member that delivers the report then knows `name`, and awaits its report too.
+        """
         untaken = (node.message for node in self._ledger.untaken_changes)
         return name in self._members.others and not any(type(dot) is JoinDot and dot.member == name for dot in untaken)
 
@@ -185,13 +192,16 @@ class Evictions:
         self._carried.update((column_of(dot), dot.counter) for dot in dots)
 
     def delivered(self, message: EvictDot) -> None:
-        """Count a delivered eviction report, which implies that all its sender knew at the time is known here."""
+        """Count a delivered eviction report. Delivery implies that this process has every dot that its sender had."""
         eviction = self._members.evicting.get(message.member)
         if eviction is not None:
             eviction.reporters.add(message.origin)
 
     def joined(self, name: ProcessId, contact: ProcessId) -> None:
-        """Exempt the joiner `name` from the eviction reports that its `contact` had sent, since it has that state."""
+        """Exempt the joiner `name` from reporting on the evictions on which its admitting `contact` had reported.
+
+        The joiner's state already reflects the contact's reports.
+        """
         for eviction in self._members.evicting.values():
             if contact in eviction.reporters or contact in eviction.excused:
                 eviction.excused.add(name)
@@ -241,8 +251,8 @@ class Evictions:
             further = [other for other in rest if other not in eviction.reporters and other not in eviction.excused]
             if not further:
                 continue
-            # If this member's join is not delivered here, only reports from all members can prove that the join is
-            # lost.
+            # If the join of this member under eviction is not delivered here, only eviction reports from all members
+            # can prove that the join is lost.
             if each not in members.others:
                 return []
             found += further
@@ -250,7 +260,10 @@ class Evictions:
         return found
 
     def _decide(self, names: list[ProcessId]) -> bool:
-        """Decide the evictions of `names`, unless one of their dots may still be delivered; return whether it did."""
+        """Complete the evictions of `names`, unless one of their dots may still be delivered.
+
+        Return whether they were completed.
+        """
         members = self._members
         graph = self._ledger.graph
         if not names or names[0] not in members.evicting:
@@ -282,7 +295,10 @@ class Evictions:
             del final_counts[next(iter(final_counts))]
 
     def forget(self, names: Collection[ProcessId]) -> None:
-        """Forget which dots of the former members `names` eviction reports carried, since no context names them now."""
+        """Drop the former members `names` from the set of dots that eviction reports have included.
+
+        No causal context names their dots any more.
+        """
         self._carried = {dot for dot in self._carried if member_of(dot[0]) not in names}
 
     # ------------------------------------------------------------------ joins and recovery

@@ -46,9 +46,9 @@ class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     runs: Runs
     """The counter of the first dot and the number of each remembered run (incarnation) of the column's member."""
     final: bool
-    """Whether the summary's author has seen the origin leave or be evicted, so it delivers no more of these dots."""
+    """Whether this history summary's author has seen the origin leave or be evicted, so its count of dots is final."""
     heard: int = 0
-    """The number of this origin's dots that the recipient of the summary has acknowledged."""
+    """How many of this origin's dots the recipient of this history summary has acknowledged."""
 
 
 class HistorySummary(msgspec.Struct, frozen=True):
@@ -59,9 +59,12 @@ class HistorySummary(msgspec.Struct, frozen=True):
     evicts: bool = False
     """Whether the author of the summary regards its recipient as departed, or is evicting the recipient."""
     refused: tuple[tuple[str, int, int], ...] = ()
-    """Column, counter and digest of rejected dots whose past lacked something that their origin had acknowledged."""
+    """The dots that were rejected because their causal past lacked a dot that their origin had acknowledged earlier.
+
+    Each is given by its column (per-origin sequence), counter and digest.
+    """
     decided: dict[str, int] = {}
-    """For each column, the counter of an unstable but committed dot that the author's eviction must not discard."""
+    """For each dot sequence, the counter of a committed but unstable dot that must survive the author's eviction."""
 
 
 class Findings(msgspec.Struct, frozen=True):
@@ -72,19 +75,19 @@ class Findings(msgspec.Struct, frozen=True):
     lacks: tuple[str, ...] = ()
     """The columns (per-origin sequences) in which the other member has a stable dot that the examined member lacks."""
     discarded: bool = False
-    """Whether this member has a dot that the other member discarded when the dot's origin left or was evicted."""
+    """Whether the examined member has a dot that its peer discarded when the dot's origin left or was evicted."""
     newer: bool = False
-    """Whether this member has the later incarnation at the fork, or a dot that retracts an acknowledgement."""
+    """Whether the examined member has the later incarnation at the fork, or a dot that retracts an acknowledgement."""
     behind: bool = False
-    """Whether this member has fewer dots than the other member knows it to have had, which shows a rollback."""
+    """Whether the examined member has fewer dots than its peer knows it to have had, which shows a rollback."""
     differs: bool = False
     """Whether the two compared members have different dots with the same origin and counter."""
     has_all_of: tuple[str, ...] = msgspec.field(default=(), name="holds")
-    """The origins of which this member certainly has every message that the other member has."""
+    """The origins from which the examined member certainly has every message that its peer has."""
     covers: bool = True
-    """Whether this member, as far as it can tell, has every message that the other member has."""
+    """Whether the examined member, as far as it can tell, has every message that its peer has."""
     undoes: bool = False
-    """Whether this member is evicting the other member while it lacks a dot that the other member has committed."""
+    """Whether the examined member is evicting its peer while it lacks a dot that the peer has committed."""
 
     @property
     def is_forked(self) -> bool:
@@ -144,7 +147,10 @@ def _evicts(members: MemberTable, ledger: DotLedger, name: ProcessId) -> bool:
 
 
 def summary(members: MemberTable, ledger: DotLedger, reader: ProcessId, also: Iterable[str] = ()) -> HistorySummary:
-    """Summarise this process's history for `reader`: all known and forgotten members, and any remembered of `also`."""
+    """Summarise this process's history, so that the member `reader` can detect a fork.
+
+    The summary covers all known and removed members, and the members in `also` of which a record remains.
+    """
     heard = dict(zip(ledger.delivered, ledger.heard(reader), strict=False))
     found = (
         (name, column_summary(members, ledger, name))
@@ -175,8 +181,8 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
         if mine is None:
             covers &= not (is_message and theirs.count)
             if is_unknown and theirs.stable and member_of(name) == other.name:
-                # The other member is not a joiner whose join is in flight, since a joiner's dots could not be stable
-                # without this process.
+                # The other member cannot be a joiner whose join is still in flight, because such a joiner's dots could
+                # not have become stable without this process's acknowledgement.
                 lacks.append(name)
             continue
         last, stable = (
@@ -204,7 +210,10 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
 
 
 def _failed_tests(findings: Findings) -> tuple[bool, bool, bool]:
-    """Return whether these findings fail each of the fork tests: eviction or loss, a newer run, and a rollback."""
+    """Return whether `findings` show each of three signs of an invalid history.
+
+    The signs are an eviction or a lost dot, a later incarnation at the fork, and a rollback.
+    """
     fails_first = bool(findings.evicted or findings.lacks or findings.discarded or findings.undoes)
     return fails_first, findings.newer, findings.behind
 
@@ -229,7 +238,10 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
 
 
 def given_up(members: MemberTable, ledger: DotLedger, donor: tuple[HistorySummary, Findings] | None) -> tuple[Gap, ...]:
-    """Return the stable messages that a resync from `donor` may lose, by its summary and findings; all if `None`."""
+    """Return the stable messages that may be lost if this process replaces its state by another member's.
+
+    `donor` has that member's history summary and the findings from it. If it is `None`, all may be lost.
+    """
     gaps = []
     columns, lacks = ({}, ()) if donor is None else (donor[0].columns, donor[1].lacks)
     for name in (*ledger.delivered, *ledger.history.ends):

@@ -1,4 +1,4 @@
-"""Joins: what a joiner does, what its contact does for it, and how two members learn that they know each other.
+"""The join protocol: the steps of a joiner, of the member that admits it (its contact), and of the other members.
 
 The contact broadcasts a `JoinDot` and sends the joiner its state as of that dot. Every other member that delivers the
 dot sends the joiner a `Welcome` with its own dots outside that state. None of these dots can have been dropped: a dot
@@ -112,7 +112,7 @@ class Joins:
         self.admits_ahead = False
         """Set by the host to admit joiners even though the application has not consumed all delivered messages."""
         self.most_at_once: int | None = None
-        """The most joiners that `admit` admits, or `None` for no limit. The host sets it for one step."""
+        """The most joiners that one call of `admit` admits, or `None` for no limit. The host sets it for each call."""
         self.directory: Directory | None = None
         """The host's directory of the members' network addresses."""
         self.contact: ProcessId = ""
@@ -124,7 +124,10 @@ class Joins:
         self.awaited: set[ProcessId] = set()
         """The members that have not yet acknowledged this process's join with a `Welcome`."""
         self._copying: dict[ProcessId, str] = {}
-        """The address of each joiner that still receives backlog pages, and so is not in `MemberTable.joiners`."""
+        """The address of each joiner that is still being sent pages of old unstable messages.
+
+        Such a joiner is not in `MemberTable.joiners` yet.
+        """
         self._copied: dict[ProcessId, int] = {}
         """The number of the last backlog page that each joiner has stored."""
         self.refusal = ""
@@ -178,7 +181,7 @@ class Joins:
             if type(message) in membership.wire_types:
                 membership.receive(sender, message)
             else:
-                ordering.receive(message)  # type: ignore[arg-type] # the ordering has passed it to `keep`
+                ordering.receive(message)  # type: ignore[arg-type] # only a dot or an acknowledgement is left
         ordering.finish_step()
 
     def _skip_untaken(self, state: TransferAhead) -> None:
@@ -236,12 +239,18 @@ class Joins:
         return bool(self.awaited) and self.awaited >= set(filter(self._members.listens_to, self._members.others))
 
     def introduce(self) -> None:
-        """Tell members that have not acknowledged the join to fetch from this process, as their peers may be gone."""
+        """Tell the members that have not acknowledged this process's join to fetch missing dots from it.
+
+        The members from which they would otherwise learn of the join may be gone.
+        """
         if self._members.is_member and self.awaited:
             self._port.send(sorted(self.awaited), Parked())
 
     def introduce_to(self, name: ProcessId, address: str) -> None:
-        """Tell `name`, which does not know this process, to fetch dots from it. `name` may be unknown here too."""
+        """Tell the member `name`, which does not know this process, to fetch its missing dots from this process.
+
+        `name` may be unknown here too.
+        """
         if self._members.is_member:
             self.learn_address(name, address)
             self._port.send([name], Parked())
@@ -275,7 +284,10 @@ class Joins:
             self.copy(member, 0)
 
     def copy(self, member: ProcessId, stored: int) -> None:
-        """Send the joiner `member` the backlog pages after number `stored`. The last few go with the `Transfer`."""
+        """Send the joiner `member` the pages of old unstable messages after page `stored`.
+
+        The last few pages go with the state transfer (`Transfer`).
+        """
         if member not in self._copying:
             return
         backlog = self._ledger.backlog
@@ -395,23 +407,26 @@ class Joins:
         return "" if self.directory is None else self.directory.where(name)
 
     def welcome(self, name: ProcessId, join: DotNode) -> None:
-        """Send a `Welcome` to the new member `name`, which another member has admitted by the dot `join`."""
+        """Acknowledge the `join` of the new member `name`, which another member has admitted, with a `Welcome`."""
         knows_this_process = self._own_join is None or self._ledger.is_in(join.past, self._own_join)
         if knows_this_process:
             self._open(name)
             if self._members.is_leaving:
                 self._membership.evictions.carry([name])
         else:
-            # The two joins are concurrent. A `Welcome` from `name` that arrived before its join was dropped here, and
-            # this empty `Welcome` makes `name` send another.
+            # This process and `name` joined concurrently. If `name` acknowledged this process's join before its own
+            # join arrived here, that `Welcome` was dropped. This empty `Welcome` makes `name` send another.
             self._port.send([name], Welcome())
 
     def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
-        """Return the dots that a `Welcome` carries, and whether the joiner lacks more."""
+        """Return the dots to send a joiner with the acknowledgement of its join, and whether it lacks more."""
         return batch_of(lacking)
 
     def _open(self, name: ProcessId) -> None:
-        """Send `name` the local dots that it lacks, and all future broadcasts. It must fetch a large remainder."""
+        """Start broadcasting to the member `name`, after sending it the earlier dots of this process that it lacks.
+
+        If they do not fit one message, `name` must fetch the rest.
+        """
         self._members.open(name)
         lacking = self._ledger.own_dots_lacked_by(name)
         dots, more = self._first_batch(lacking)
@@ -421,7 +436,10 @@ class Joins:
             self._membership.repair.park(name)
 
     def heard_from(self, name: ProcessId) -> None:
-        """Treat a phantom from `name` as its `Welcome`, which a link can skip after a rollback of `name`."""
+        """Treat any acknowledgement (phantom) from `name` as an acknowledgement of this process's join.
+
+        A link can skip the real `Welcome` after a rollback of `name`.
+        """
         if self._members.is_member and not self._members.others[name].open:
             self.welcomed(name, Welcome())
 
@@ -434,7 +452,8 @@ class Joins:
         if not other.open and not other.left_taken:
             self._open(sender)
             if members.is_member:
-                # The sender of the `Welcome` has missed this process's earlier phantoms, so schedule a new phantom.
+                # The sender of the `Welcome` has missed this process's earlier acknowledgements (phantoms), so schedule
+                # a new one.
                 self._ledger.phantoms.acknowledge_soon()
         else:
             self._membership.repair.remind(sender)

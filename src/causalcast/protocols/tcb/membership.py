@@ -153,11 +153,11 @@ class DotMembership(Membership):
         self.forgettable: set[ProcessId] = set()
         """The former members whose removal (`ForgetDot`) is stable, so that no new causal context can name them."""
         self.epoch = 0
-        """The epoch of the latest delivered `ForgetDot`, which removes former members from vectors: see `View`."""
+        """The membership epoch of the latest delivered proposal to drop former members (`ForgetDot`); see `View`."""
         self.taken_by_leavers = 0
         """A lower bound on how many of this process's messages some member had consumed when it left. Not persisted."""
         self.stable_epoch = 0
-        """The epoch of the latest stable `ForgetDot`, which removes former members from vectors."""
+        """The membership epoch of the latest causally stable proposal to drop former members (`ForgetDot`)."""
 
     @property
     @override
@@ -171,7 +171,7 @@ class DotMembership(Membership):
         return self.members.state
 
     def stop_listening(self, name: ProcessId) -> None:
-        """Drop the vote, the repair requests and the phantom settings of `name`, which has left or is being evicted."""
+        """Drop the vote, repair requests and acknowledgement settings of `name`, which has left or is being evicted."""
         self.ledger.phantoms.stop_sparing(name)
         self.repair.forget(name)
         self.votes.latest.pop(name, None)
@@ -293,7 +293,7 @@ class DotMembership(Membership):
 
     @override
     def receive(self, sender: ProcessId, message: WireMessage) -> None:
-        """Handle a message that is neither a dot nor a phantom. Raises `ProtocolViolationError`."""
+        """Handle a wire message that is neither a dot nor an acknowledgement. Raises `ProtocolViolationError`."""
         state = self.members.state
         if state == OUT:
             return
@@ -401,7 +401,7 @@ class DotMembership(Membership):
                         members.others[name].forgetting = True
 
     def taken(self, message: Dotted) -> None:
-        """Handle a membership change that has entered this process's causal past. A leave gets a `Farewell`."""
+        """Handle a membership change that has entered this process's causal past. Acknowledge it if it is a leave."""
         if isinstance(message, LeaveDot) and message.origin != self.name:
             leaver = message.origin
             self.members.others[leaver].left_taken = True
@@ -416,7 +416,7 @@ class DotMembership(Membership):
         if name == self.name or name in members.others:
             return
         self.joins.learn_address(name, join.address)
-        # A joiner begins with all that its contact has delivered. Only the contact knows how much that is.
+        # A joiner starts with all dots that its admitting member has delivered, and only that member knows how many.
         has = self.ledger.vectors.packed(self.ledger.delivered) if join.origin == self.name else node.past
         self.ledger.add_member(name, has, join.epoch)
         members.others[name] = PeerRecord(by=join.origin)
@@ -440,7 +440,7 @@ class DotMembership(Membership):
     # ------------------------------------------------------------------ steps whose conditions are met
 
     def advance(self) -> None:
-        """Take the steps whose conditions are now met: evict, complete a join or leave, forget, and admit joiners."""
+        """Advance every pending eviction, join, leave and removal of former members whose conditions are now met."""
         members = self.members
         if members.is_steady or members.state == OUT:
             return
@@ -485,20 +485,23 @@ class DotMembership(Membership):
         if farewell is None:
             return False
         if self.evictions.began_while_leaving or self.repair.fetches_from(name):
-            # The dots that precede the member's `Farewell` may depend on dots that nobody sends to this process any
-            # more.
+            # Do not wait for the dots that precede the member's acknowledgement of this leave (`Farewell`). They may
+            # depend on dots that nobody sends to this process any more.
             return True
         messages, changes = columns_of(name)
         delivered = self.ledger.delivered
         return delivered[messages] >= farewell.messages and delivered[changes] >= farewell.others
 
     def _forget(self) -> None:
-        """Propose to forget former members whose dots are stable and consumed, and forget the `forgettable` members."""
+        """Propose to drop the state of former members whose dots are stable and consumed.
+
+        Drop the state of the members for which such a proposal is stable (`forgettable`).
+        """
         members = self.members
         if not members.gone or self.ledger.backlog.pages or self.ledger.untaken_changes:
             return
         due = [name for name in sorted(members.gone) if not members.others[name].forgetting]
-        # Only the current member with the lowest name proposes to forget former members.
+        # Only the current member with the lowest name proposes to drop the state of former members.
         proposes = due and all(self.name < name for name in members.present() if members.accepts(name))
         # `_has_no_dots` is checked last, because a true result needs a walk of the graph, too slow for every message.
         if proposes and (names := tuple(filter(self._has_no_dots, due))):

@@ -33,7 +33,7 @@ class WholeTree(FixedTree):
 
 
 class AlongEdges(Dissemination):
-    """A dissemination that passes a message to its other direct neighbours within the topic's scope."""
+    """A dissemination layer that forwards a message to its other neighbours in the tree, within the topic's scope."""
 
     def __init__(self, port: Port, tree: WholeTree) -> None:
         self._port = port
@@ -122,7 +122,10 @@ class DelayedDelivery(AlongEdges):
 
 
 class VectorCopy(Copy, frozen=True, array_like=True, gc=False, tag=97):
-    """A message with the entries of all topics' vectors that changed since its origin's last message in this topic."""
+    """A message with compressed per-topic version vectors.
+
+    It has only the entries that changed since its origin's last message in this topic.
+    """
 
     changed: tuple[tuple[tuple[str, str], int], ...]
 
@@ -213,8 +216,8 @@ class CausalBarriers(DelayedDelivery):
             return False
         destinations = self._destinations(copy.topic)
         for row, counter, nodes in theirs:
-            # For a message already delivered here, the local record of the nodes that must still deliver it first
-            # prevails.
+            # If a predecessor is already delivered here, trust the local set of nodes that must still deliver it, and
+            # ignore the received set.
             known = mine.pop((row, counter), 0 if counts.get(row, 0) >= counter else nodes)
             if left := known & nodes & ~destinations:
                 mine[row, counter] = left

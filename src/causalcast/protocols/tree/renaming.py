@@ -1,4 +1,4 @@
-"""LoCaMu as printed, for the laboratory: identifiers that change at every node, safe paths, a dependency matrix.
+"""LoCaMu exactly as published, for experiments: each node renumbers messages, and tracks a matrix of dependencies.
 
 Source: Santos 2019, algorithm 1, with the corrections in docs/research/errata.md. A node renumbers a message for each
 of its *targets*, the near nodes further on. A copy carries the numbers given by the last 2f + 1 nodes of its way, and
@@ -32,7 +32,7 @@ from causalcast.protocols.port import BroadcastMessage, Port, WireMessage
 from causalcast.protocols.tree.baselines import WholeTree, laboratory_stack
 
 Numbers: TypeAlias = dict[str, dict[str, int]]
-"""Sequence numbers by source and target. Rows are shared between messages, and never changed."""
+"""A matrix of sequence numbers, by source node and target node. Messages share its rows, which never change."""
 
 
 class Renamed(WireMessage, frozen=True, array_like=True, gc=False, tag=99):
@@ -42,7 +42,10 @@ class Renamed(WireMessage, frozen=True, array_like=True, gc=False, tag=99):
     identifiers: Numbers
     dependencies: Numbers
     hops: int
-    """The hops from origin to receiver, capped at 2f + 1. A shorter path has fewer nodes that could be missing."""
+    """The number of hops from origin to receiver, capped at 2f + 1, where f is the number of tolerated faults.
+
+    A shorter path has fewer nodes that could be missing.
+    """
 
 
 @dataclass(slots=True)
@@ -51,7 +54,7 @@ class Forwarded:
 
     message: Renamed
     sent: dict[ProcessId, int] = field(default_factory=dict)
-    """For each target node, how many nodes' identifiers this message had when it was last sent there."""
+    """For each target node, how many nodes had numbered this message when it was last sent to that target."""
 
 
 class SuspectingTree(WholeTree):
@@ -85,19 +88,19 @@ class Renaming(Dissemination):
         self._past: Numbers = {}
         self._known: dict[tuple[ProcessId, ProcessId, int], Forwarded] = {}
         self._whole: dict[ProcessId, int] = {}
-        """For each source, the highest number up to which this node has processed all that the source numbered for it.
+        """For each source node, the number up to which this node has processed all messages from that source.
 
-        Merging duplicates can leave gaps above that number.
+        Each source numbers its messages for this node separately. Merging duplicates can leave gaps above that number.
         """
         self._forwarded: list[Forwarded] = []
         self._buffer: list[tuple[ProcessId, Renamed]] = []
         self._active: dict[ProcessId, dict[ProcessId, str]] = {}
-        """The active connections, each with the safety neighbourhood of its other end."""
+        """The nearest live peer in each direction, with the nodes within 2f + 1 hops of that peer."""
         self._targets: dict[tuple[ProcessId, str], list[ProcessId]] = {}
 
     @override
     def start(self) -> None:
-        """Recompute the active connections, and retransmit the messages that each has not been sent."""
+        """Recompute the nearest live peer in each direction, and send each the messages that it has not been sent."""
         view = self._tree.view
         paths = self._paths
         live = [peer for peer in view.near if peer not in view.suspects]
@@ -123,7 +126,7 @@ class Renaming(Dissemination):
             self._process(*ready)
 
     def _in_order(self, message: Renamed) -> bool:
-        """Whether this node has processed all earlier messages for it that the dependencies of `message` name."""
+        """Whether this node has processed every message addressed to it on which `message` depends."""
         me = self._port.name
         whole = self._whole
         return all(row.get(me, 0) <= whole.get(source, 0) for source, row in message.dependencies.items())
@@ -150,7 +153,7 @@ class Renaming(Dissemination):
                 past[source] = mine | {target: number for target, number in row.items() if number > mine.get(target, 0)}
 
     def _forward(self, sender: ProcessId, message: Renamed) -> None:
-        """Number `message` for each of its targets, attach this node's past, and transmit it."""
+        """Give `message` a sequence number for each node further on, attach this node's causal past, and send it."""
         me = self._port.name
         view = self._tree.view
         topic = message.copy.topic
@@ -167,7 +170,10 @@ class Renaming(Dissemination):
         self._record(entry)
 
     def _record(self, entry: Forwarded) -> None:
-        """Record the identifiers of `entry`, and transmit it, since more of its paths may be safe now."""
+        """Record the sequence numbers of the forwarded message `entry`, and retry sending it.
+
+        With more numbers, more of its paths may be safe from undetected duplicates.
+        """
         self._raise(entry.message.identifiers)
         self._known.update(dict.fromkeys(_keys(entry.message.identifiers), entry))
         for source in entry.message.identifiers:
@@ -176,15 +182,18 @@ class Renaming(Dissemination):
         self._transmit(entry)
 
     def _transmit(self, entry: Forwarded) -> None:
-        """Send `entry` to each active target to which its path is safe, unless it has all the identifiers."""
+        """Send the message `entry` to each live target that could detect a duplicate of it (its path is safe).
+
+        Skip a target that already has all of the message's sequence numbers.
+        """
         message = entry.message
         for target, around in self._active.items():
             if target not in message.identifiers[self._port.name]:
                 continue
             identifiers = {source: row for source, row in message.identifiers.items() if source in around}
             hops = min(message.hops + distance(self._tree.view.path, self._paths[target]), self.radius)
-            # Two paths that each skip at most f of the last 2f + 1 nodes share a node, whose number reveals a
-            # duplicate.
+            # Two paths that each skip at most f of the last 2f + 1 nodes share a node, and the sequence number that
+            # this node gave the message reveals a duplicate.
             safe = hops - len(identifiers) < self._tree.reach
             if safe and entry.sent.get(target) != len(identifiers):
                 entry.sent[target] = len(identifiers)

@@ -126,7 +126,7 @@ class EventOutbox:
         return None if self._kept is None else tuple(map(kept_of, self._kept))
 
     def restore(self, state: KeptEvents | None, graph: DotGraph) -> None:
-        """Continue from a snapshot; the messages of the events are in `graph`."""
+        """Restore the deferred events from a snapshot, looking up their messages in `graph`."""
         if state is not None:
             self._keep([event_of(kept, graph) for kept in state])
 

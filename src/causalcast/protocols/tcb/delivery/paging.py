@@ -35,7 +35,7 @@ class Paging:
         repair: DotRepair,
         tell_stable: Callable[[list[DotNode | StablePart]], None],
     ) -> None:
-        """The callback `tell_stable` reports the given messages (graph nodes or parts of spans) as causally stable."""
+        """The callback `tell_stable` reports the given messages, single or in batches, as causally stable."""
         self._members = members
         self._ledger = ledger
         self._repair = repair
@@ -43,7 +43,7 @@ class Paging:
 
     def mark(self) -> None:
         """Checkpoint the consumed message counts, and page out the oldest unstable messages if there are too many."""
-        # Release up to two pages for each new page, so that the backlog drains under any load.
+        # Release up to two stable pages of old messages for each new page, so that the backlog drains under any load.
         self._release_page()
         self._release_page()
         ledger = self._ledger
@@ -53,7 +53,7 @@ class Paging:
             self._make_page(mark, stable)
 
     def _make_page(self, mark: dict[str, int], stable: Mapping[str, int]) -> None:
-        """Write a backlog page with the delivered dots after the last page (or the stable counts), up to `mark`."""
+        """Move the oldest unstable messages, up to the version vector `mark`, from memory to a new backlog page."""
         graph = self._ledger.graph
         backlog = self._ledger.backlog
         vectors = self._ledger.vectors
@@ -108,7 +108,9 @@ class Paging:
         return True
 
     def _restore_page(self, contents: PageContents, unseen: Mapping[str, int]) -> list[DotNode | StablePart]:
-        """Restore a backlog page's messages to the graph and return them in order, skipping any within `unseen`.
+        """Restore a backlog page's messages to the causal graph, and return them in order.
+
+        Messages within the version vector `unseen` are skipped.
 
         No member is forgotten while there are pages, so the present view has every column of the page.
         """

@@ -1,4 +1,4 @@
-"""Relays, which forward an origin's dots and phantoms to a member through a third member that has them.
+"""Relays, which forward an origin's dots and acknowledgements (phantoms) to a member through a third member.
 
 The third member keeps a `RelayCursor`, which only reads its ledger. The receiver treats each dot and phantom as if it
 had come from the origin's own link. That is safe because both are numbered and wait for their context, so neither the
@@ -28,10 +28,10 @@ class AlikePhantoms(msgspec.Struct, frozen=True, array_like=True, gc=False):
     context: tuple[RawDot, ...]
     digest: int
     speakers: list[tuple[str, int, int]]
-    """The origin, the count of dots and the number of each phantom."""
+    """For each acknowledgement (phantom): its origin, that origin's count of dots, and its sequence number."""
 
     def unfolded(self) -> list[Spoken]:
-        """Expand this group into its individual phantom messages."""
+        """Expand this group into its individual acknowledgements (phantoms)."""
         return [Spoken(origin, dots, number, self.context, self.digest) for origin, dots, number in self.speakers]
 
 
@@ -45,35 +45,41 @@ def _grouped(phantoms: Iterable[Spoken]) -> tuple[AlikePhantoms, ...]:
 
 
 class RelayedBatch(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A batch of relayed dots in causal order, with their origins' latest phantoms. Journals store this struct."""
+    """A batch of relayed dots in causal order, with their origins' latest acknowledgements.
+
+    Journals store this struct.
+    """
 
     dots: tuple[Dotted, ...] = ()
     phantoms: tuple[AlikePhantoms, ...] = ()
 
 
 class RelayCursor:
-    """Tracks which dots and phantoms of `origins` have been relayed to one receiver.
+    """Tracks which dots and acknowledgements (phantoms) of `origins` have been relayed to one receiver.
 
     A batch costs O(members), and O(1) for each dot.
     """
 
     def __init__(self, ledger: DotLedger, origins: Collection[ProcessId], delivered: Mapping[str, int]) -> None:
-        """Start from `delivered`, the receiver's version vector. With no `origins`, relay all phantoms only."""
+        """Start from `delivered`, the receiver's version vector.
+
+        With no `origins`, relay only the acknowledgements (phantoms) of all members.
+        """
         self._ledger = ledger
         self._origins = frozenset(origins)
         self._given = {column: delivered.get(column, 0) for origin in origins for column in columns_of(origin)}
         self._spoken: dict[ProcessId, int] = {}
-        """The sequence number of the last phantom that was relayed for each origin."""
+        """The sequence number of the last acknowledgement (phantom) that was relayed for each origin."""
 
     @property
     def has_news(self) -> bool:
-        """Whether any dots or phantoms remain to be relayed. This costs O(origins)."""
+        """Whether any dots or acknowledgements (phantoms) remain to be relayed. This costs O(origins)."""
         delivered = self._ledger.delivered
         has_dots = any(delivered.get(column, 0) > count for column, count in self._given.items())
         return has_dots or bool(self._new_phantoms())
 
     def next(self) -> RelayedBatch:
-        """Return the next batch to relay. Phantoms follow only after all dots, since they would wait for those dots."""
+        """Return the next batch to relay. Acknowledgements (phantoms) come last, since they depend on the dots."""
         delivered = self._ledger.delivered
         given = {column: count for column, count in self._given.items() if column in delivered}
         dots, more = batch_of(self._ledger.beyond(delivered | given, delivered) if given else (), RELAYED_WEIGHT)

@@ -52,7 +52,10 @@ SUPPLY_WEIGHT: Final = 4 * 2**20
 """The size limit of one repair response, in estimated bytes (see `DOT_WEIGHT`). The last dot may exceed it."""
 
 READ_AHEAD_PARTS: Final = 8
-"""The most `Supply` messages that answer one request of a lagging member. Each has a quarter of `SUPPLY_WEIGHT`."""
+"""The most `Supply` messages that answer one request of a lagging member.
+
+Each has a quarter of the usual size limit, `SUPPLY_WEIGHT`.
+"""
 
 _ALL: Final = 2**62
 """A huge count by which a repair request (`Lacking`) asks for no dots of a column (one origin's sequence)."""
@@ -77,7 +80,10 @@ def _parts_of(dots: Iterator[Dotted]) -> list[tuple[Dotted, ...]]:
 
 
 def _split_off(dots: Iterable[Dotted], room: int) -> tuple[tuple[Dotted, ...], Dotted | None]:
-    """Return a prefix of `dots` up to the size `room`, which its last dot may exceed, and the next dot or `None`."""
+    """Return the leading `dots` that fill `room` bytes, and the next dot or `None`.
+
+    The last of the leading dots may exceed `room`.
+    """
     batch: list[Dotted] = []
     for dot in dots:
         if room <= 0:
@@ -118,7 +124,10 @@ class DotRepair:
         self._current: ProcessId = ""
         """The member whose repair response this process awaits before it asks another member."""
         self._tried: dict[ProcessId, int] = {}
-        """The `_progress` of each member when it was last asked for a missing dot, least recently asked first."""
+        """How many dots and acknowledgements each member had sent when it was last asked for a missing dot.
+
+        The least recently asked member comes first; see `_progress`.
+        """
         self.delivered_at_timer: dict[str, int] | None = None
         """The version vector of delivered dots at the time when the repair timer was set; `None` if it is not set."""
         self.is_paced = False
@@ -170,7 +179,8 @@ class DotRepair:
             members.parked.remove(name)
             members.route()
             if members.is_member:
-                # While broadcasts to the member were suspended, it also missed this process's phantoms.
+                # While broadcasts to the member were suspended, it also missed this process's acknowledgements
+                # (phantoms).
                 self._ledger.phantoms.acknowledge_soon()
         self._port.send([name], Supply(dots, more, name in members.parked))
         if not more and members.may_be_unknown_joiner(name):
@@ -202,7 +212,7 @@ class DotRepair:
         return bool(self._current or self._sources)
 
     def fetches_from(self, name: ProcessId) -> bool:
-        """Whether a repair request to `name` is outstanding or queued, so it may have dots that it does not push."""
+        """Whether a repair request to `name` is outstanding or queued, in which case more dots may come from it."""
         return name in self._asked or name in self._sources
 
     @property
@@ -250,12 +260,13 @@ class DotRepair:
             again = members.listens_to(name) and still_needed
         awaits_other_links = self.is_paced and name in self._ledger.graph.pending and self._leaves_out_a_gap(name)
         if again and (awaits_other_links or not has_helped) and name not in self._sources:
-            # Leave the next request to the timer. An immediate request could fetch the same dots forever, if they wait
-            # for a dot whose payload the supplier lacks. It would also refetch dots whose causes are due on another
-            # link.
+            # Leave the next repair request to the timer. An immediate request could fetch the same dots forever, if
+            # they wait for a dot whose payload the supplier lacks. It would also refetch dots whose causes are due on
+            # another link.
             self._sources.append(name)
         elif again and supply.promised and not self._current and name not in self._sources:
-            # Ask this supplier again, since any other member would duplicate the dots that this supplier has promised.
+            # Ask this supplier again, since any other member would resend the dots that this supplier is already
+            # sending.
             self._ask(name, supply.promised)
             self.watch()
         elif again:
@@ -268,7 +279,7 @@ class DotRepair:
         return bool(self._members.evicting)
 
     def causes_from(self, supplier: ProcessId) -> dict[str, int]:
-        """Return the highest counters of members under eviction that are accepted from `supplier`, an unknown member.
+        """Return the counters up to which the unknown member `supplier` may supply dots of members under eviction.
 
         The result is keyed by column. No eviction waits for the report of an unknown member, so dots that only such a
         member has must be rejected. But a member that is still accepted has had the causes of its own dots, and could
@@ -360,11 +371,11 @@ class DotRepair:
         return any(gap != supplier and counts.get(gap) == _ALL for gap in self._ledger.gaps())
 
     def _waiting_origins(self) -> set[ProcessId]:
-        """The origins of the dots and phantoms that wait for a cause."""
+        """The origins of the dots and acknowledgements (phantoms) that wait for a causal predecessor."""
         return self._ledger.graph.pending.keys() | self._ledger.phantoms.waiting.keys()
 
     def _askable_origins(self) -> list[ProcessId]:
-        """Return the origins of blocked dots and phantoms that accept repair requests and owe no response."""
+        """Return the origins of blocked dots and acknowledgements that can be sent a new repair request."""
         members = self._members
         names = self._waiting_origins() - self._asked
         return [name for name in names if members.listens_to(name) and members.others[name].open]
@@ -375,7 +386,7 @@ class DotRepair:
         return [*sorted(names - self._tried.keys()), *(name for name in self._tried if name in names)]
 
     def _progress(self, name: ProcessId) -> int:
-        """A number that grows with every new dot or phantom of `name`."""
+        """A counter that grows with every new dot or acknowledgement (phantom) from the member `name`."""
         ledger = self._ledger
         delivered = sum(ledger.delivered[column] for column in columns_of(name))
         return delivered + ledger.graph.pending.get(name, 0) + ledger.phantoms.spoken.get(name, 0)

@@ -13,7 +13,10 @@ from causalcast.protocols.tcb.wire.messages import DotNode, HoldDot, MakeChange
 from causalcast.protocols.topics import MAX_TOPIC_BYTES, TOPICS
 
 NONE, COMING, HOLDING, GOING = range(4)
-"""A member's roles in a topic. Payloads go to all roles but `NONE`. `HOLDING` and `GOING` have the topic's state."""
+"""A member's possible roles in replicating a topic: none, acquiring its state, holding it, and releasing it.
+
+Payloads go to all roles but `NONE`. `HOLDING` and `GOING` have the topic's state.
+"""
 
 
 class Holders:
@@ -26,9 +29,12 @@ class Holders:
         self._ledger = ledger
         self._emit = emit
         self.roles: dict[str, dict[ProcessId, int]] = {}
-        """Each member's role in each topic. The empty topic has no holders, and marks multicast as enabled."""
+        """Each member's role in replicating each topic.
+
+        An entry for the empty topic only marks multicast as enabled.
+        """
         self._said: dict[str, int] = {}
-        """For each topic that this process is releasing (`GOING`), the counter of the dot that announced so."""
+        """For each topic that this process is about to stop replicating, the counter of the dot that announced this."""
 
     def check(self, topic: str) -> None:
         """Raise `TopicError` unless `topic` is a valid name for a replicated topic, within the limit on topics."""
@@ -81,7 +87,9 @@ class Holders:
         return counter is not None and any(ledger.has_taken_change(name, counter) for name in self.heirs(topic))
 
     def is_orphaned(self, topic: str) -> bool:
-        """Whether all members know that no replica of `topic` is left, and this process has the lowest waiting name.
+        """Whether this process may restart `topic` empty, because all members know that no replica is left.
+
+        Of the members that wait for the topic's state, only the one with the lowest name may.
 
         A member that has copied the state from the last holder says so before it learns that this holder has gone. So
         once all changes are stable, no such copy can be unknown here.
@@ -97,6 +105,6 @@ class Holders:
         return self.roles, self._said
 
     def restore(self, roles: dict[str, dict[ProcessId, int]], said: dict[str, int]) -> None:
-        """Continue from a snapshot, or from a contact's table."""
+        """Restore the members' replication roles from a snapshot, or from the state transfer to this joiner."""
         self.roles = {topic: dict(each) for topic, each in roles.items()}
         self._said = said

@@ -71,7 +71,10 @@ class MulticastHeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
     check: int
     """The CRC-32 of the payload, which makes the digest of the header's dot cover the payload too."""
     voids: int | None
-    """The sender's count of void messages (payload lost) in this stream; `None` if the sender is not a recipient."""
+    """How many earlier multicasts with this topic and these recipients the sender has discarded as lost (void).
+
+    It is `None` if the sender is not a recipient.
+    """
     to: tuple[str, ...] = ()
     """The recipients; empty if they are the holders of the topic."""
 
@@ -96,7 +99,7 @@ class TopicCut(msgspec.Struct, frozen=True, array_like=True):
     """The version vector of the dots that the transferred application state reflects."""
     voids: Voids
     payloads: list[Copied]
-    """The topic's unstable payloads in the copied state. The new holder needs them to answer requests for payloads."""
+    """The payloads of the unstable messages that the copied state reflects, so that the new replica can supply them."""
 
 
 class MulticastState(msgspec.Struct, frozen=True, array_like=True):
@@ -168,7 +171,7 @@ class Multicast:
         self.payloads = Payloads(ledger.backlog)
         self.wants = Wants(port, members, self.payloads, self._was_voided)
         self._voids: dict[str, Voids] = {}
-        """The void messages, whose payloads are lost, of each multicast stream that has any."""
+        """The multicasts that were discarded as lost (void), for each stream (topic and recipients) that has any."""
         self._queue: deque[AnyEvent] = deque()
         """The events that have not yet been forwarded to the host, in causal order."""
         self._passed: set[str] = set()
@@ -257,11 +260,11 @@ class Multicast:
         return self._members.name in to if to else topic in self.held
 
     def recipients(self, stream: str) -> list[ProcessId]:
-        """Return the recipients of a multicast stream: its named members, or else the holders of its topic."""
+        """Return the recipients of a multicast stream: its named members, or else the replicas of its topic."""
         return stream.split(MARK)[1:] or self.holders.of(stream)
 
     def acknowledged_by(self, tag: Tag) -> list[ProcessId]:
-        """The members that are known to have taken the message of `tag` with its payload."""
+        """The members that are known to have consumed the message of `tag` with its payload."""
         ledger = self._ledger
         stream = None
         if type(tag) is MulticastTag:
@@ -271,7 +274,10 @@ class Multicast:
         return ledger.acknowledged_by(tag.dot, None if stream is None else self.recipients(stream))
 
     def opened(self, dot: DottedMessage) -> tuple[bytes, str, tuple[ProcessId, ...] | None] | None:
-        """The payload, topic and named recipients (`None` for a broadcast) of `dot`; `None` without the payload."""
+        """Return the payload, topic and named recipients of the message `dot`, or `None` if its payload is missing.
+
+        The recipients are `None` for a broadcast.
+        """
         header = header_of(dot.payload, dot.topic) if self.is_on else None
         if header is None:
             return dot.payload, dot.topic, None
@@ -279,7 +285,10 @@ class Multicast:
         return None if payload is None else (payload, dot.topic[1:], header.to)
 
     def may_become_void(self, dot: DottedMessage, gone: Collection[ProcessId]) -> bool:
-        """Whether `dot` is a local multicast that a holder, or every named recipient not in `gone`, may lack."""
+        """Whether the multicast `dot` of this process may still be lost, since too few recipients have acknowledged it.
+
+        It is safe once all replicas of its topic, or one named recipient, have it. Members in `gone` do not count.
+        """
         if not self.is_on or (header := header_of(dot.payload, dot.topic)) is None:
             return False
         others = {*self.recipients(stream_of(dot.topic[1:], header.to))} - {dot.origin, *gone}
@@ -287,15 +296,16 @@ class Multicast:
         return have < len(others) and not (header.to and have)
 
     def is_void(self, dot: RawDot, topic: str) -> bool | None:
-        """Whether a processed multicast of `topic` is void (lost). Return `None` unless this process holds `topic`."""
+        """Whether the multicast `dot` was discarded as lost (void); `None` unless this process replicates `topic`."""
         return dot in self._voids.get(topic, ()) if topic in self.held else None
 
     def _was_voided(self, dot: RawDot) -> bool:
-        # Checking recent void messages suffices, since a message whose payload a member still awaits is not stable.
+        # Only the lost messages that are not yet stable need checking, since a message whose payload a member still
+        # awaits is not stable.
         return any(voids.is_recent(dot) for voids in self._voids.values())
 
     def unshared(self) -> list[ProcessId]:
-        """Return the other recipients of this process's multicasts that no such recipient is known to have consumed."""
+        """Return the recipients of each multicast of this process that no other recipient is known to have consumed."""
         members = self._members
         names = set[str]()
         for stream, counter in self._sent.items():
@@ -352,7 +362,10 @@ class Multicast:
                 return
 
     def take_unsealed(self, payloads: Sequence[Copied]) -> None:
-        """Store the `sealed_payloads` that the application has decrypted. Request the first from peers if it failed."""
+        """Store the multicast payloads that the application has decrypted.
+
+        If the payload that blocks delivery could not be decrypted, request it from other members.
+        """
         for origin, counter, payload in payloads:
             self._got(origin, counter, payload)
         self.awaits_unsealing = False
@@ -433,7 +446,7 @@ class Multicast:
         return self._members.name in header.to if header.to else topic in self._passed
 
     def _inherits(self, tag: Tag, stream: str, header: MulticastHeader) -> bool:
-        """Whether a message must be discarded as void, because its sender counted other lost messages in its past."""
+        """Whether to discard a multicast, because its sender and this process disagree on which causes were lost."""
         voids = self._voids.get(stream)
         return header.voids is not None and header.voids != (0 if voids is None else voids.within(tag.saw))
 
@@ -442,7 +455,7 @@ class Multicast:
         return tuple(key for key, _ in self._lacking_headers())
 
     def awaited_message(self) -> tuple[ProcessId, tuple[ProcessId, ...]] | None:
-        """The sender and the named recipients of the message whose payload this process has asked the others for."""
+        """The sender and named recipients of the multicast whose payload this process has requested from its peers."""
         lacking = self._lacking_headers() if self.wants.state.first else ()
         return next(((key[0], header.to) for key, header in lacking), None)
 
@@ -456,7 +469,7 @@ class Multicast:
                     yield key, header
 
     def took(self, event: Event) -> None:
-        """Record that the application has taken an event that is no message."""
+        """Record that the application has consumed an event other than a message delivery."""
         if type(event) is Held:
             self.held.add(event.topic)
         elif type(event) is Dropped:
@@ -499,7 +512,7 @@ class Multicast:
     # ------------------------------------------------------------------ holding and dropping
 
     def hold(self, topic: str) -> None:
-        """Begin to replicate `topic`: at once if it is new or `Holders.is_orphaned`, otherwise by a state transfer."""
+        """Begin to replicate `topic`: at once if it is new or has no replica left, otherwise by a state transfer."""
         if topic not in self.holders.roles or self.holders.is_orphaned(topic):
             self.holders.say(topic, HOLDING)
             self._voids.pop(topic, None)
@@ -508,7 +521,7 @@ class Multicast:
             self.holders.say(topic, COMING)
 
     def go(self, topic: str) -> None:
-        """Tell the others that this process wants to drop `topic`: see `Holders.is_handed_over`."""
+        """Announce that this process wants to stop replicating `topic`; see `Holders.is_handed_over`."""
         self.holders.say(topic, GOING)
 
     def stay(self, topic: str) -> None:
@@ -528,7 +541,10 @@ class Multicast:
         self._pass_on()
 
     def passed_on(self) -> dict[str, int]:
-        """Return the version vector that a topic's state transfer must cover: forwarded messages and local roles."""
+        """Return the version vector that the state of a topic must reflect before this process can install it.
+
+        It covers the messages that were forwarded to the host, and this process's own membership changes.
+        """
         ledger = self._ledger
         mine = self._members.name + CONTROL
         counts = {name: count for name, count in ledger.delivered.items() if name[-1] != CONTROL or name == mine}
@@ -547,7 +563,7 @@ class Multicast:
         return bool(self.paused or self.wants.state.first)
 
     def has_taken(self, needed: Mapping[str, int]) -> bool:
-        """Whether the application has consumed all dots in `needed`, which a topic's new holder had `passed_on`."""
+        """Whether the application has consumed all dots in `needed`, the version vector that a new replica requires."""
         return self._covers(self._ledger.taken, needed)
 
     def cut(self, topic: str) -> TopicCut:
@@ -571,7 +587,7 @@ class Multicast:
         return self._covers(self._ledger.delivered, cut.taken)
 
     def install(self, cut: TopicCut) -> None:
-        """Become a holder of the paused topic from the transferred state `cut` on.
+        """Become a replica of the paused topic, starting from the state `cut` that another replica has transferred.
 
         All dots of `cut` must be delivered here, and the member that sent it must still be a valid holder.
         """
@@ -593,7 +609,7 @@ class Multicast:
     # ------------------------------------------------------------------ joins and recovery
 
     def with_roles(self, state: Transfer) -> Transfer:
-        """The `state` for a joiner, with the table of holders if there is one."""
+        """Add the members' roles in replicating topics, if there are any, to the `state` that a joiner is sent."""
         roles = {topic: dict(each) for topic, each in self.holders.roles.items()}
         return TransferWithRoles(**asdict(state), roles=roles) if roles else state
 
@@ -603,7 +619,7 @@ class Multicast:
         self._turn_on()
 
     def snapshot(self) -> MulticastState | None:
-        """Return the state for a snapshot, or `None` if multicast is off and no payload or request came early."""
+        """Return the multicast layer's state for a snapshot, or `None` if multicast is off and nothing is stored."""
         if not (self.is_on or self.payloads.recent or self.wants.state.standing):
             return None
         return MulticastState(

@@ -1,4 +1,4 @@
-"""The void messages (payload lost) of each *stream*, which decide whether its later messages are void too.
+"""The void multicasts (discarded because a payload was lost) of each *stream*, whose dependants are void too.
 
 A stream is a held topic, or a topic together with named recipients. A sender that is a recipient writes into each
 header how many messages of the stream were void for it. If a receiver counts another number in the message's past, the

@@ -1,4 +1,4 @@
-"""A recipient that has a header without its payload asks the others for the payload, or learns that it is *void*.
+"""The requests by which a multicast's recipient gets a missing payload, or learns that it is lost (*void*).
 
 The recipient sends every member a `Want` with the payloads that it lacks. All members answer the first payload, and one
 member the rest too. A member keeps the latest `Want` of each other member, and answers again when that payload comes or
@@ -36,13 +36,13 @@ class WantsState(msgspec.Struct, array_like=True):
     number: int = 0
     """The sequence number of this process's latest request for payloads (`Want`)."""
     first: PayloadId | None = None
-    """The payload that this process waits for."""
+    """The id of the missing multicast payload that blocks delivery at this process."""
     asked: list[str] = []
     """The members that have been asked for the payload that this process awaits (`first`)."""
     source: str = ""
     """The member that last supplied an awaited payload. It is asked for all missing payloads, others only for one."""
     denials: dict[PayloadId, dict[str, list[tuple[str, ...]]]] = {}
-    """For each payload and each member that reported lacking it, the member lists that came with these reports."""
+    """For each missing payload and each member that reported lacking it, the membership views in these reports."""
 
 
 class Wants:

@@ -1,4 +1,4 @@
-"""The ledger's part in the state transfer to a joiner.
+"""The part of the state transfer to a joiner that copies the causal graph and the version vectors (the ledger).
 
 `joins` calls this module to extend a `Transfer` at the contact, and to validate and install it at the joiner. The
 validation comes first, so a malformed transfer changes nothing.
@@ -34,7 +34,7 @@ MOST_DOTS: Final = 1 << 62
 
 
 def ahead_of_application(state: Transfer, ledger: DotLedger) -> TransferAhead:
-    """Extend a contact's `state` by the dots that it has delivered but not consumed, and mark them as unstable."""
+    """Add to the `state` for a joiner the dots that are delivered here but not yet consumed, marked as unstable."""
     nodes = tuple(
         node if node.message.counter <= ledger.taken[column_of(node.message)] else replace(node, stable=False)
         for node in state.nodes
@@ -45,14 +45,16 @@ def ahead_of_application(state: Transfer, ledger: DotLedger) -> TransferAhead:
 
 
 def _word_of(state: Transfer) -> tuple[int, ...]:
-    """Return the version vector of the dots that the contact's application has consumed."""
+    """Return the version vector of the dots that the application of the admitting member has consumed."""
     return state.word if isinstance(state, TransferAhead) else state.taken
 
 
 def install_ledger(
     ledger: DotLedger, state: Transfer, contact: ProcessId, outbox: EventOutbox, *, has_state: bool
 ) -> None:
-    """Fill the ledger of a joiner from the checked `state` of `contact`. The backlog is installed already.
+    """Install a joiner's causal graph and version vectors from the validated `state` that `contact` has sent.
+
+    The backlog is installed already.
 
     With `has_state` the application has the contact's state, and is told when messages in that state become stable.
     """
@@ -127,7 +129,10 @@ def check_transfer(state: Transfer, contact: ProcessId, joiner: ProcessId) -> No
 
 
 def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None:
-    """Check the names and the statuses of the members, and that evictions and phantoms are of other members."""
+    """Check the member names and statuses in a state transfer, and whom its evictions and acknowledgements concern.
+
+    Evictions and acknowledgements (phantoms) must be of other members.
+    """
     others = {each.name for each in state.members}
     names = (contact, joiner, *(each.name for each in state.members))
     if state.names != tuple(sorted({*names})) or len(names) != len(state.names):
@@ -145,7 +150,7 @@ def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None
 
 
 def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:
-    """Check that each transferred node is counted in `taken`, occurs once, and is included in its own causal past."""
+    """Check that each transferred dot is within the vector `taken`, occurs once, and is in its own causal past."""
     positions = {column: position for position, column in enumerate(taken)}
     seen = set()
     for node in state.nodes:
@@ -159,7 +164,10 @@ def _check_nodes(state: Transfer, taken: Mapping[str, int]) -> None:
 
 
 def _check_context(context: Sequence[RawDot], taken: Mapping[str, int]) -> None:
-    """Check that `context` names only dots in `taken`, one per column. An unknown column is a forgotten member's."""
+    """Check that a causal `context` names only dots within the vector `taken`, and at most one per dot sequence.
+
+    An unknown sequence (column) belongs to a removed member.
+    """
     dots = dict(context)
     if len(dots) != len(context) or any(not 1 <= dots[column] <= taken.get(column, MOST_DOTS) for column in dots):
         raise ProtocolViolationError(f"no context can be {context}")

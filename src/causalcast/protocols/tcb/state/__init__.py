@@ -1,1 +1,1 @@
-"""The state that all parts of a process share: the table of members, and the ledger of dots with its pieces."""
+"""The state that all parts of a TCB process share: the table of members, and the record of known dots (the ledger)."""

@@ -28,7 +28,7 @@ DOT_WEIGHT: Final = 1024
 """The estimated memory overhead of one unstable message beyond its payload, in bytes."""
 
 PAGE_WEIGHT: Final = 2 * 2**20
-"""The estimated size in bytes of the messages between two backlog checkpoints (marks), which form one page."""
+"""The estimated size in bytes of one backlog page: the old unstable messages that are paged out together."""
 
 MARKS: Final = 48
 """How many pages' worth of unstable messages stay in memory: enough for the bursts of a healthy group."""
@@ -41,7 +41,7 @@ CACHED_PAGES: Final = 12
 
 
 class PageContents(msgspec.Struct, array_like=True, dict=True):
-    """The dots of a backlog page in delivery order, and the causal past of each as a vector indexed by `columns`."""
+    """The dots of a backlog page in delivery order, each with its causal past as a version vector over `columns`."""
 
     columns: tuple[str, ...]
     dots: list[Dotted]
@@ -58,7 +58,7 @@ _decode: Final = msgspec.msgpack.Decoder(PageContents).decode
 
 
 def is_within(mark: Mapping[str, int], counts: Mapping[str, int]) -> bool:
-    """Whether the version vector `counts` dominates `mark`. A column missing from `counts` is forgotten and ignored."""
+    """Whether the version vector `counts` dominates `mark`, ignoring the entries that `counts` no longer has."""
     return all(counts.get(column, count) >= count for column, count in mark.items())
 
 
@@ -82,14 +82,20 @@ class DotBacklog:
         self.size = 0
         """The total size of all stored backlog pages, in bytes."""
         self.last_told: RawDot | None = None
-        """The last dot of the page whose `Stable` events are queued. The next page waits until that event is taken."""
+        """The last dot of the backlog page whose `Stable` events are queued.
+
+        The next page is released only when the application has consumed that dot's event.
+        """
         self.unseen: dict[str, int] = {}
         """In a stateless joiner, the version vector at its join. Its application gets no events for these messages."""
         self._made = 0
         self._cache: dict[int, PageContents] = {}
 
     def mark(self, taken: Mapping[str, int], stable: Mapping[str, int], *, absence: bool) -> list[dict[str, int]]:
-        """Add a checkpoint at the vector `taken`. Return the checkpoints to page out, at most two to bound latency."""
+        """Add a page boundary at the version vector `taken`, and return the boundaries of the pages to write now.
+
+        At most two are returned, to bound latency.
+        """
         self.room = PAGE_WEIGHT
         marks = self.marks
         marks.append(dict(taken))
@@ -124,14 +130,14 @@ class DotBacklog:
         return contents
 
     def find(self, dot: RawDot) -> tuple[int, dict[str, int]] | None:
-        """The digest of `dot`, and its past by column; `None` if no page has it."""
+        """Return the digest and the version vector of the paged-out `dot`, or `None` if no backlog page has it."""
         if (found := self._locate(dot)) is None:
             return None
         contents, position = found
         return contents.dots[position].digest, dict(zip(contents.columns, contents.pasts[position], strict=True))
 
     def message(self, dot: RawDot) -> Dotted | None:
-        """The message or change that `dot` names; `None` if no page has it."""
+        """Return the paged-out message or membership change that `dot` names, or `None` if no backlog page has it."""
         found = self._locate(dot)
         return None if found is None else found[0].dots[found[1]]
 
@@ -143,7 +149,7 @@ class DotBacklog:
         return (contents, contents.positions[dot]) if dot in contents.positions else None
 
     def beyond(self, have: Mapping[str, int]) -> Iterator[list[Dotted]]:
-        """Yield each page's dots beyond the version vector `have`, which must name every column, in causal order."""
+        """Yield the dots of each backlog page that are beyond the complete version vector `have`, in causal order."""
         for page in self.lacking(have):
             dots = self.read(page).dots
             yield [
@@ -155,7 +161,7 @@ class DotBacklog:
         return self.pages[bisect_left(self.pages, 1, key=lambda page: not is_within(page.mark, have)) :]
 
     def numbers_after(self, number: int) -> list[int]:
-        """The numbers of the pages after page `number`."""
+        """Return the numbers of the backlog pages that follow page `number`."""
         return [page.number for page in self.pages if page.number > number]
 
     def receive(self, pages: Mapping[int, bytes]) -> None:

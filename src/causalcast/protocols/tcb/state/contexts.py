@@ -13,13 +13,16 @@ from causalcast.model import RawDot
 
 
 class Contexts:
-    """A process's causal frontier: the consumed dots that precede no other consumed dot, at most one per column."""
+    """A process's causal frontier: the consumed dots that precede no other consumed dot.
+
+    It has at most one dot of each per-origin sequence (column).
+    """
 
     __slots__ = ("dots", "seen")
 
     def __init__(self) -> None:
         self.dots: dict[str, int] = {}
-        """The immediate predecessors of this process's next dot, as a counter for each column."""
+        """The immediate predecessors of this process's next dot, as a counter for each per-origin sequence (column)."""
         self.seen: dict[str, int] | None = None
         """The immediate predecessors of the next message, counting only messages; `None` while equal to `dots`."""
 
@@ -32,7 +35,10 @@ class Contexts:
         return None if self.seen is None else tuple(self.seen.items())
 
     def speak(self, column: str, counter: int) -> tuple[tuple[RawDot, ...], tuple[RawDot, ...] | None]:
-        """Return the contexts `of_dot` and `of_tag` for a new local message, and reset both to that message alone."""
+        """Return the predecessors of a new local message, with and without membership changes.
+
+        The message then becomes the only entry of both causal contexts.
+        """
         dots = self.dots
         if len(dots) == 1 and column in dots and self.seen is None:
             # In a burst, a message depends only on this process's previous message.
@@ -45,14 +51,17 @@ class Contexts:
         return before
 
     def emitted(self, column: str, counter: int) -> None:
-        """Make a new local membership change the only predecessor of the next dot. The next tag's context stays."""
+        """Make a new local membership change the only predecessor of the next dot.
+
+        The context for the application's tags, which counts only messages, stays unchanged.
+        """
         self._keep_apart()
         self.dots = {column: counter}
 
     def took_message(
         self, origin: str, counter: int, of_tag: Iterable[RawDot], of_dot: Iterable[RawDot] | None
     ) -> None:
-        """In both contexts, replace a consumed message's predecessors by that message.
+        """Replace the predecessors of a consumed message by that message, in the causal contexts of dots and of tags.
 
         `of_dot` is `None` if it equals `of_tag`.
         """
@@ -69,7 +78,7 @@ class Contexts:
                 self.seen = None
 
     def took(self, column: str, counter: int, before: Iterable[RawDot]) -> None:
-        """In the next dot's context, replace `before` by a dot that counts as consumed without an application event."""
+        """Add a dot without an application event to the causal context, in place of its predecessors `before`."""
         self._keep_apart()
         _move(self.dots, column, counter, before)
 

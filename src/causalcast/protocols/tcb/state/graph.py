@@ -24,11 +24,11 @@ from causalcast.protocols.tcb.wire.messages import (
 from causalcast.protocols.tcb.wire.spans import SpanNode, StablePart
 
 RESTORED: Final = -(2**62)
-"""An offset for the delivery index of a node from a page or state transfer, so it sorts before nodes in memory."""
+"""An offset that sorts a node restored from a backlog page or state transfer before all others in delivery order."""
 
 
 class DotGraph:
-    """The dots that are not stable here, or whose `Stable` event the application has not taken.
+    """The causal graph: the dots that are not stable here, or whose `Stable` event the application has not consumed.
 
     A *slot* is a node for a dot that is awaited and has not arrived. Invariants: edges (`succ`) lead only from
     undelivered nodes to the nodes that wait for them, and `waits` counts the edges into a node. `pending` counts the
@@ -52,7 +52,7 @@ class DotGraph:
         self.pending: dict[ProcessId, int] = {}
         """The number of each member's dots that have arrived and are not yet delivered."""
         self.payloadless: dict[ProcessId, int] = {}
-        """For each origin, the counter up to which messages converted from `tcb` may lack their payload.
+        """For each origin, the counter up to which messages may lack their payload after a conversion from `tcb`.
 
         See `earlier.fixed_tcb`.
         """
@@ -90,7 +90,7 @@ class DotGraph:
         insort(self.spans.setdefault(span.column, []), span, key=_first_of)
 
     def cut_spans(self, column: str, after: int, last: int) -> list[SpanNode]:
-        """Remove the unstable messages of `column` with `after < counter <= last` from its spans, and return them."""
+        """Remove and return the unstable batched messages of the sequence `column` with `after < counter <= last`."""
         cut = []
         kept = []
         for span in self.spans.pop(column, ()):
@@ -144,7 +144,7 @@ class DotGraph:
         return floor
 
     def newly_stable(self, column: str, after: int, last: int) -> Iterator[DotNode | StablePart]:
-        """Yield the graph's dots of `column` with `after < counter <= last`, marking any in spans as `STABLE`."""
+        """Yield the dots of the sequence `column` with `after < counter <= last`, marking batched ones as stable."""
         for span in self._spans_between(column, after, last):
             yield from self.singles_between(column, after, span.first - 1)
             yield span.stable_through(last)
@@ -152,7 +152,7 @@ class DotGraph:
         yield from self.singles_between(column, after, last)
 
     def unreported(self, stable: Mapping[str, int]) -> list[DotNode | StablePart]:
-        """Return the dots within the vector `stable` that are not marked `STABLE`, and mark any that are in spans."""
+        """Return the dots within the vector `stable` that are not marked as stable yet, and mark the batched ones."""
         nodes = self.singles.values()
         spans = chain.from_iterable(self.spans.values())
         due = [span for span in spans if max(span.first - 1, span.stable) < min(span.last, stable[span.column])]
@@ -162,7 +162,7 @@ class DotGraph:
         ]
 
     def parts_between(self, column: str, after: int, last: int) -> Iterator[DotNode | SpanNode]:
-        """Yield read-only nodes and spans for the graph's dots of `column` with `after < counter <= last`."""
+        """Yield read-only nodes and batches for the dots of the sequence `column` with `after < counter <= last`."""
         for span in self._spans_between(column, after, last):
             yield from self.singles_between(column, after, span.first - 1)
             part = span.part(max(span.first, after + 1), min(span.last, last))
@@ -244,11 +244,11 @@ class DotGraph:
         return list(filter(None, map(self.singles.get, dots)))
 
     def singles_between(self, column: str, after: int, last: int) -> Iterator[DotNode]:
-        """Iterate over the nodes of `column` with `after < counter <= last` that are not stored in a batch (span)."""
+        """Iterate over the unbatched nodes of the dot sequence `column` with `after < counter <= last`."""
         return filter(None, map(self.singles.get, zip(repeat(column), range(after + 1, last + 1))))
 
     def in_order(self) -> list[DotNode]:
-        """All nodes, in order of delivery."""
+        """Return all nodes of the causal graph, in order of delivery."""
         return sorted(self.nodes.values(), key=index_of)
 
     def has_of(self, name: ProcessId) -> bool:
@@ -330,7 +330,7 @@ class DotGraph:
         return [node for node in self.singles.values() if node.stage == RECEIVED and member_of(node.column) in names]
 
     def transferred(self, lanes: Lanes) -> tuple[TransferredNode, ...]:
-        """The delivered dots in order of delivery, for a joiner."""
+        """Return the graph's delivered dots in order of delivery, for the state transfer to a joiner."""
         return tuple(
             TransferredNode(node.message, lanes.unpack(node.past), node.stage == STABLE)
             for node in self.in_order()

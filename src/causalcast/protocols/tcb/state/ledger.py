@@ -70,7 +70,10 @@ class DotLedger:
         self.untaken_changes: list[DotNode] = []
         """The delivered membership changes whose causal past has not been fully consumed, in delivery order."""
         self.dot_contexts: dict[RawDot, tuple[RawDot, ...]] = {}
-        """The dot context of each delivered, unconsumed message whose tag has a different, messages-only context."""
+        """The immediate predecessors, including membership changes, of each delivered but unconsumed message.
+
+        A message is listed only if its tag, which names only messages, has different predecessors.
+        """
         self.graph = DotGraph()
         self.backlog = DotBacklog()
         self.history = DigestHistory(self.name)
@@ -79,7 +82,7 @@ class DotLedger:
     # ------------------------------------------------------------------ columns
 
     def set_counts(self, taken: dict[str, int], delivered: dict[str, int]) -> None:
-        """Replace the contents of `taken` and `delivered`, and the order of their columns."""
+        """Replace the version vectors of the consumed and the delivered dots, including the order of their entries."""
         self.taken.clear()
         self.taken.update(taken)
         self.delivered.clear()
@@ -120,9 +123,10 @@ class DotLedger:
             self.vectors.view.suffixes[name] = suffix
 
     def learn_suffixes(self) -> None:
-        """Add the message id suffixes that the history has and the membership view lacks, as after an upgrade.
+        """Copy into the membership view the members' message id suffixes that only the digest history has.
 
-        They go into a new view, since a message keeps the id that an earlier release has given it.
+        An upgrade leaves such suffixes. They go into a new view, since a message keeps the id that an earlier release
+        has given it.
         """
         view = self.vectors.view
         runs = self.history.runs
@@ -139,7 +143,7 @@ class DotLedger:
     # ------------------------------------------------------------------ single dots
 
     def node(self, dot: RawDot) -> DotNode | None:
-        """The node of a delivered dot, or a stand-in with its digest and past; `None` if neither is stored."""
+        """Return the node of a delivered dot, or a stand-in with its digest and causal past; `None` if not stored."""
         column, counter = dot
         node = self.graph.find(dot) or self.history.floors.get(column)
         if node is not None and node.counter >= counter:
@@ -167,13 +171,13 @@ class DotLedger:
         return total
 
     def unstable_message(self, dot: RawDot) -> DottedMessage | None:
-        """The message that `dot` names, if it is in the graph or in a page."""
+        """Return the message that `dot` names, if it is in the causal graph or in a backlog page."""
         node = self.graph.find(dot)
         message = node.message if node is not None else self.backlog.message(dot)
         return message if type(message) is DottedMessage else None
 
     def is_in(self, past: int, dot: RawDot) -> bool:
-        """Whether the delivered `dot` is in the packed `past`. A dot of a forgotten member is in every past."""
+        """Whether the delivered `dot` is within the packed version vector `past`. A removed member's dot always is."""
         column, counter = dot
         return column not in self.delivered or self.vectors.count(past, column) >= counter
 
@@ -186,7 +190,10 @@ class DotLedger:
     # ------------------------------------------------------------------ many dots
 
     def beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Dotted]:
-        """Iterate causally over the dots beyond the vector `have`: all paged dots, and dots in memory up to `last`."""
+        """Iterate in causal order over the stored dots beyond the version vector `have`.
+
+        All paged-out dots are included, and the dots in memory up to the version vector `last`.
+        """
         return chain.from_iterable(self._lists_beyond(have, last))
 
     def _lists_beyond(self, have: Mapping[str, int], last: Mapping[str, int]) -> Iterator[Sequence[Dotted]]:
@@ -208,7 +215,7 @@ class DotLedger:
         return self.beyond(have, self.delivered)
 
     def unstable_messages(self, after: Mapping[ProcessId, int]) -> Iterator[DottedMessage]:
-        """The unstable messages of the origins in `after`, above the counters in `after`, in causal order."""
+        """Iterate in causal order over the unstable messages of each origin in `after`, above its counter there."""
         stable = self.vectors.by_column()
         have = self.delivered | {origin: max(count, stable[origin]) for origin, count in after.items()}
         return (dot for dot in self.beyond(have, self.delivered) if isinstance(dot, DottedMessage))
@@ -224,14 +231,14 @@ class DotLedger:
         return [message for span in spans for node in span if (message := node.message)]
 
     def missing(self) -> dict[str, int]:
-        """Return the highest undelivered counter of each column that a received dot or phantom depends on."""
+        """Return each dot sequence's highest undelivered counter on which a received dot or acknowledgement depends."""
         named = [dot for phantom in self.phantoms.waiting.values() for dot in phantom.context]
         if self.graph.pending:
             named += [dot for dot, node in self.graph.singles.items() if node.stage == SLOT]
         return dict(sorted(dot for dot in named if self.delivered.get(dot[0], 0) < dot[1]))
 
     def gaps(self) -> dict[str, int]:
-        """Return the columns (per-origin sequences) that block a dot or phantom, and whose next dot has not arrived.
+        """Return the dot sequences (columns) that block a dot or acknowledgement, and whose next dot has not arrived.
 
         Each column maps to its highest awaited counter.
         """
@@ -283,7 +290,10 @@ class DotLedger:
         return {origin: (count, taken[origin]) for origin, count in counts if count < taken[origin] and origin != name}
 
     def unacknowledged_dots(self, name: ProcessId, without: Collection[ProcessId]) -> dict[str, int]:
-        """Return each column's last consumed dot that `name` has not acknowledged, omitting the origins `without`."""
+        """Return, for each dot sequence, the last consumed dot that the member `name` has not acknowledged.
+
+        The sequences of the origins `without` are omitted.
+        """
         heard = self.vectors.by_column(self.vectors.heard.get(name))
         columns = (column for column in heard if member_of(column) not in without)
         return {column: self.taken[column] for column in columns if heard[column] < self.taken[column]}

@@ -15,9 +15,9 @@ PRESENT, LEFT, EVICTED = range(3)
 """The status of another member. The numbers are stored and sent."""
 
 JOINING: Final = "joining"
-"""This process has asked to join, and waits for its contact's state."""
+"""This process has asked a member to admit it, and waits for that member's state."""
 INSTALLED: Final = "installed"
-"""This process has its contact's state and takes part, but its application gets no events yet."""
+"""This joiner has installed the transferred state and runs the protocol, but its application gets no events yet."""
 MEMBER: Final = "member"
 """The state of a full member, whose application may broadcast."""
 LEAVING: Final = "leaving"
@@ -89,7 +89,10 @@ class MemberTable:
         self.gone: set[ProcessId] = set()
         """The members that have left or were evicted, and still have an entry in `others`."""
         self.evicting: dict[ProcessId, OpenEviction] = {}
-        """The undecided evictions; `evictions` writes them. A name may be here before its join is delivered."""
+        """The evictions under way, by member; `evictions` writes them.
+
+        A member may be here before its join is delivered.
+        """
         self.final_counts: dict[ProcessId, int] = {}
         """The final number of messages that the group has delivered from each evicted member. Later ones are lost."""
         self.joiners: dict[ProcessId, str] = {}
@@ -128,7 +131,7 @@ class MemberTable:
 
     @property
     def is_member(self) -> bool:
-        """Whether this process is a full member, which may broadcast and sends phantoms while it is idle."""
+        """Whether this process is a full member, which may broadcast, and acknowledges messages while it is idle."""
         return self.state == MEMBER
 
     @property
@@ -169,12 +172,12 @@ class MemberTable:
         return name not in self.others and name not in self.evicting and name not in self.final_counts
 
     def is_evicted(self, name: ProcessId) -> bool:
-        """Whether the eviction of `name` is decided, and `name` is not forgotten yet."""
+        """Whether the eviction of `name` is complete, and its state has not been dropped yet."""
         other = self.others.get(name)
         return other is not None and other.status == EVICTED
 
     def has_left(self, name: ProcessId) -> bool:
-        """Whether the leave of `name` is delivered, and `name` is not forgotten yet."""
+        """Whether the leave of `name` is delivered, and its state has not been dropped yet."""
         other = self.others.get(name)
         return other is not None and other.status == LEFT
 

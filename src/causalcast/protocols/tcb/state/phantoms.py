@@ -46,36 +46,39 @@ class Phantoms:
         self.idle = Idle(port, PHANTOM_TIMER, members)
         self._sent = 0
         self.waiting: dict[ProcessId, Spoken] = {}
-        """Each member's latest phantom, until it is applied or a later dot of that member supersedes it."""
+        """Each member's latest acknowledgement (phantom), until it is applied or a later dot supersedes it."""
         self.awaited: dict[str, int] = {}
-        """For each column, the lowest delivered count at which a queued phantom may become applicable or obsolete."""
+        """For each dot sequence, the lowest counter that may unblock or supersede a queued acknowledgement."""
         self.spoken: dict[ProcessId, int] = {}
-        """The sequence number of the latest phantom that has arrived from each member."""
+        """The sequence number of the latest acknowledgement (phantom) that has arrived from each member."""
         self.latest: dict[ProcessId, Spoken] = {}
-        """The latest phantom of each member, including this process, kept for relaying."""
+        """The latest acknowledgement (phantom) of each member, including this process, kept for relaying."""
         self.on_news: Callable[[], None] | None = None
-        """A callback for a host that relays phantoms. It runs when `latest` changes, and must not call the process."""
+        """A callback for a host that relays acknowledgements (phantoms).
+
+        It runs when `latest` changes, and must not call the process.
+        """
         self.spared: set[ProcessId] = set()
-        """The members that have asked not to be sent the phantoms of this process."""
+        """The members that have asked this process not to send them acknowledgements (phantoms) directly."""
         self.sparing: set[ProcessId] = set()
-        """The members that this process has asked not to send it their phantoms directly."""
+        """The members that this process has asked not to send it acknowledgements (phantoms) directly."""
 
     def acknowledge_soon(self) -> None:
-        """Schedule a phantom, which is cancelled if this process first sends a dot that acknowledges its messages."""
+        """Schedule an acknowledgement (phantom), which is cancelled if this process broadcasts a dot first."""
         self.idle.took()
 
     def stop_acknowledging(self) -> None:
-        """Cancel the scheduled phantom, because this process is leaving or is no longer a member."""
+        """Cancel the scheduled acknowledgement (phantom), because this process is leaving or is no longer a member."""
         self.idle.spoke()
 
     def unspared(self, names: Sequence[ProcessId]) -> Sequence[ProcessId]:
-        """Return the members among `names` that get this process's phantoms directly, and not through a relay."""
+        """Return the members among `names` that get this process's acknowledgements directly, and not by a relay."""
         return [name for name in names if name not in self.spared] if self.spared else names
 
     def speak(
         self, receivers: Sequence[ProcessId], taken: Mapping[str, int], context: tuple[RawDot, ...], digest: int
     ) -> None:
-        """Send this process's next phantom to `receivers`."""
+        """Send this process's next acknowledgement (phantom) to `receivers`."""
         self._sent += 1
         dots = sum(taken[column] for column in columns_of(self._name))
         phantom = Spoken(self._name, dots, self._sent, context, digest)
@@ -83,7 +86,7 @@ class Phantoms:
         self._port.send(receivers, phantom)
 
     def receive(self, phantom: Spoken) -> None:
-        """Queue `phantom` until its context is delivered, unless a newer phantom of its origin has arrived."""
+        """Queue an acknowledgement until its causal context is delivered, unless its origin has sent a newer one."""
         if phantom.number > self.spoken.get(phantom.origin, 0):
             self.spoken[phantom.origin] = phantom.number
             self.waiting[phantom.origin] = phantom
@@ -95,7 +98,7 @@ class Phantoms:
             self.on_news()
 
     def ask_to_be_spared(self, origins: Collection[ProcessId]) -> None:
-        """Ask exactly the members `origins` not to send this process phantoms directly, and all others to resume."""
+        """Ask exactly the members `origins` to stop sending acknowledgements directly, and all others to resume."""
         wanted = set(origins)
         for names, on in ((wanted - self.sparing, True), (self.sparing - wanted, False)):
             if names:
@@ -103,9 +106,10 @@ class Phantoms:
         self.sparing = wanted
 
     def spare(self, name: ProcessId, *, on: bool, is_neighbour: bool) -> None:
-        """Handle the request of `name` to stop or resume direct phantoms. On resuming, resend the latest phantom.
+        """Handle the request of `name` to stop or resume sending it acknowledgements (phantoms) directly.
 
-        A member that is not a neighbour gets a new phantom when it becomes a neighbour.
+        On resuming, resend the latest phantom. A member that is not a neighbour gets a new phantom when it becomes a
+        neighbour.
         """
         if on:
             self.spared.add(name)
@@ -116,19 +120,22 @@ class Phantoms:
         self.idle.is_collected = bool(self.spared)
 
     def stop_sparing(self, name: ProcessId) -> None:
-        """Drop the requests to suppress phantoms to and from `name`, which has left or is being evicted."""
+        """Drop the requests to suppress acknowledgements to and from `name`, which has left or is being evicted."""
         self.sparing.discard(name)
         self.spare(name, on=False, is_neighbour=False)
 
     def due(self, delivered: Mapping[str, int], counted: Mapping[ProcessId, object]) -> Iterator[Spoken]:
-        """Yield and remove the phantoms whose context is delivered. Discard any that a later dot has superseded."""
+        """Yield and remove the queued acknowledgements whose causal context is delivered.
+
+        Discard any that a later dot has superseded.
+        """
         self.awaited = {column: 0 for origin in self.waiting for column in columns_of(origin)}
         context: tuple[RawDot, ...] = ()
         missing: list[RawDot] = []
         for origin, phantom in list(self.waiting.items()):
             is_current = origin in counted and delivered[origin] + delivered[origin + CONTROL] <= phantom.dots
             if is_current:
-                if phantom.context is not context:  # the phantoms of a relayed batch share their contexts
+                if phantom.context is not context:  # relayed acknowledgements share their causal contexts
                     context = phantom.context
                     missing = [dot for dot in context if delivered.get(dot[0], 0) < dot[1]]
                 if missing:
@@ -139,13 +146,13 @@ class Phantoms:
             del self.waiting[origin]
 
     def forget(self, name: ProcessId) -> None:
-        """Drop the stored phantoms of the former member `name`."""
+        """Drop the stored acknowledgements (phantoms) of the former member `name`."""
         self.spoken.pop(name, None)
         self.waiting.pop(name, None)
         self.latest.pop(name, None)
 
     def snapshot(self) -> PhantomsState:
-        """Return the state of the phantoms for a snapshot."""
+        """Return the state of the sent and received acknowledgements (phantoms) for a snapshot."""
         latest = tuple(self.latest[name] for name in sorted(self.latest))
         requests = tuple(sorted(self.spared)), tuple(sorted(self.sparing))
         return PhantomsState(self.idle.news, self._sent, tuple(self.waiting.values()), self.spoken, latest, *requests)
@@ -163,13 +170,13 @@ class Phantoms:
         self.latest = {phantom.origin: phantom for phantom in state.latest}
 
     def install(self, state: Transfer) -> None:
-        """Install the phantoms in the state that this joiner has received from its contact."""
+        """Install the queued acknowledgements (phantoms) from the state transfer that this joiner has received."""
         self.idle.members(len(state.names))
         self.spoken = {each.name: each.spoken for each in state.members if each.spoken}
         self._wait(state.phantoms)
 
     def _wait(self, phantoms: Iterable[Spoken]) -> None:
-        """Queue `phantoms`, and make every delivery that could affect them trigger a new check."""
+        """Queue the acknowledgements `phantoms`, and recheck them after every delivery that could affect them."""
         self.waiting = {phantom.origin: phantom for phantom in phantoms}
         dots = (dot for phantom in self.waiting.values() for dot in phantom.context)
         self.awaited = {column: 0 for column, _ in dots}

@@ -15,7 +15,7 @@ from causalcast.protocols.ordering.meter import Meter
 from causalcast.protocols.tcb.wire.messages import DotNode
 
 DotSpan: TypeAlias = tuple[str, int, int]
-"""`(column, after, last)`: the dots of a column with `after < counter <= last`."""
+"""A range of dots, `(column, after, last)`: the dots of one origin's sequence with `after < counter <= last`."""
 
 
 class Vectors:
@@ -34,12 +34,15 @@ class Vectors:
         self.view = view
         self.lanes = Lanes(2 * len(self.view))
         self.heard: dict[ProcessId, int] = {}
-        """The version vector that each other member has acknowledged by its latest accepted dot or phantom."""
+        """The version vector that each other member has acknowledged by its latest dot or explicit acknowledgement."""
         self._stable = 0
         self.positions: dict[ProcessId, int] = {}
         """The index of each other member's vector in the minimum tracker `all_have`."""
         self.all_have: Minima | None = None
-        """The minimum of the members' acknowledged vectors. `None` without other members: all delivered is stable."""
+        """The minimum of the members' acknowledged vectors.
+
+        It is `None` without other members, when every delivered dot is stable at once.
+        """
 
     @property
     def stable(self) -> tuple[int, ...]:
@@ -51,15 +54,15 @@ class Vectors:
         self._stable = self.lanes.pack(counts)
 
     def by_column(self, past: int | None = None) -> dict[str, int]:
-        """Unpack the version vector `past`, by default the stable counts, into a dict keyed by column."""
+        """Unpack the version vector `past`, by default the stable counts, into a dict keyed by dot sequence."""
         return dict(zip(self.view.columns, self.lanes.unpack(self._stable if past is None else past), strict=True))
 
     def packed(self, counts: Mapping[str, int]) -> int:
-        """Pack the version vector `counts` into one integer. A missing column counts as 0."""
+        """Pack the version vector `counts` into one integer. A missing entry counts as 0."""
         return self.lanes.pack([counts.get(column, 0) for column in self.view.columns])
 
     def one_more_stable(self, slot: int) -> None:
-        """Count one more dot as stable in the column with the index `slot`."""
+        """Count one more dot as stable, in the entry `slot` of the version vector."""
         self._stable += self.lanes.units[slot]
         self._meter.count += 1
 
@@ -68,7 +71,7 @@ class Vectors:
         return self.lanes.head(past)
 
     def count(self, past: int, column: str) -> int:
-        """The count of `column` in a packed vector."""
+        """Return the count of the dot sequence `column` in the packed version vector `past`."""
         lanes = self.lanes
         return past >> lanes.shifts[self.view.columns[column]] & lanes.mask
 

@@ -1,1 +1,1 @@
-"""What members send each other: messages, spans of messages, and digests."""
+"""The wire formats of TCB: messages, batches (spans) of messages, and the digests that detect forks."""

@@ -30,7 +30,7 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
     digest: int = 0
     """A checksum of the dot's content and whole causal past: see `digests`. It is 0 from a release without digests."""
     run: int = 0
-    """The origin's incarnation number in the first dot of a column after each start; otherwise 0."""
+    """The origin's incarnation number, if this is the first dot of its sequence after a start; otherwise 0."""
 
     @override
     def carries(self, roster: Roster) -> list[CarriedMessage]:
@@ -63,7 +63,7 @@ class LeaveDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=152
 
 
 class EvictDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=153):
-    """An eviction report: the origin accepts nothing more from `member`, and forwards the `carried` dots."""
+    """An eviction report: its origin accepts nothing more from `member`, and forwards the evicted members' dots."""
 
     counter: int
     context: tuple[RawDot, ...]
@@ -107,12 +107,12 @@ class Spoken(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=155):
     """A phantom: an idle member's acknowledgement of all messages up to `context`. No message depends on a phantom."""
 
     dots: int
-    """How many dots the origin had created before this phantom, counting messages and membership changes."""
+    """How many messages and membership changes the origin had created before this acknowledgement (phantom)."""
     number: int
-    """The phantom's sequence number at its origin, so that an older phantom cannot replace a newer one."""
+    """The sequence number of this acknowledgement at its origin, so that an older one cannot replace a newer one."""
     context: tuple[RawDot, ...]
     digest: int = 0
-    """The checksum of the phantom's causal past, computed like the digest of a dot with empty content."""
+    """The checksum of this acknowledgement's causal past, computed like the digest of a dot with empty content."""
 
 
 class JoinRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
@@ -164,7 +164,7 @@ class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
     parked: bool
     """Whether the sender's broadcasts to the receiver are still suspended, so that the receiver must keep fetching."""
     promised: tuple[RawDot, ...] = ()
-    """The last dot of each column in the additional `Supply` messages that immediately follow this response."""
+    """The last dot of each per-origin sequence in the further repair responses that immediately follow."""
     is_answer: bool = True
     """False in the additional `Supply` messages that follow the first response to a request."""
 
@@ -174,7 +174,10 @@ class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
 
 
 class SpareRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
-    """A request to stop (`on`) or resume sending phantoms that a relay also brings. Release 0.2 cannot read it."""
+    """A request to stop (`on`) or resume sending acknowledgements (phantoms) that a relay also brings.
+
+    Release 0.2 cannot read it.
+    """
 
     on: bool
 
@@ -187,7 +190,7 @@ class Vote(WireMessage, frozen=True, array_like=True, gc=False, tag=165):
 
 
 class Pages(WireMessage, frozen=True, array_like=True, gc=False, tag=166):
-    """Pages of the contact's backlog, by number, which a joiner gets before its `Transfer`."""
+    """Numbered pages of old unstable messages, which the admitting member sends a joiner before its state."""
 
     pages: dict[int, bytes]
 
@@ -206,7 +209,7 @@ class Payload(WireMessage, frozen=True, array_like=True, gc=False, tag=169):
 
 
 PayloadId: TypeAlias = tuple[str, int, int]
-"""Origin and counter of a multicast, and the CRC-32 of its payload, which tells two histories apart."""
+"""The id of a multicast payload: its origin, its counter, and its CRC-32, which tells forked histories apart."""
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
@@ -219,7 +222,7 @@ class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
 
 
 Copied: TypeAlias = tuple[str, int, bytes]
-"""Origin, counter and payload of a multicast."""
+"""A multicast payload, preceded by the origin and the counter of its message."""
 
 
 class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
@@ -260,7 +263,7 @@ Runs: TypeAlias = tuple[tuple[int, int], ...]
 
 
 class HistoryEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What is remembered of a forgotten member's messages: their count, the last one's digest, and their runs."""
+    """The record of a removed member's messages: their count, the last one's digest, and the member's incarnations."""
 
     count: int
     digest: int
@@ -271,7 +274,7 @@ class HistoryState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The data for detecting forks (`DigestHistory`), in a snapshot or a state transfer."""
 
     floors: dict[str, tuple[int, tuple[int, ...]]]
-    """The digest and the causal past of the last dot of each column that was pruned from the causal graph."""
+    """For each dot sequence, the digest and the causal past of the last dot that was pruned from the causal graph."""
     runs: dict[str, Runs]
     ends: dict[str, HistoryEnd]
     due: dict[str, int] = {}
@@ -279,7 +282,7 @@ class HistoryState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A delivered dot that is still in the contact's graph, with its past as `counts`."""
+    """A delivered dot in a state transfer, with the version vector of its causal past as `counts`."""
 
     message: Dotted
     counts: tuple[int, ...]
@@ -287,7 +290,7 @@ class TransferredNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A contact's record of another member, in the state transfer to a joiner: see `PeerRecord`."""
+    """The admitting member's record of another member, in the state transfer to a joiner; see `PeerRecord`."""
 
     name: str
     status: int
@@ -298,13 +301,13 @@ class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
     heard: tuple[int, ...]
     """The version vector that the member has acknowledged; empty if stability does not wait for the member."""
     spoken: int
-    """The number of the member's latest phantom."""
+    """The sequence number of the member's latest acknowledgement (phantom)."""
     address: str = ""
     """The member's network address, as in `JoinDot`."""
 
 
 class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An eviction that is not decided: see `OpenEviction`."""
+    """An eviction under way, as the state transfer to a joiner describes it; see `OpenEviction`."""
 
     member: str
     reporters: tuple[str, ...]
@@ -312,16 +315,19 @@ class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False
 
 
 class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
-    """The state that a contact sends a joiner. Vectors list messages, then membership changes, in `names` order."""
+    """The state that the admitting member (contact) sends a joiner.
+
+    Its version vectors count each member's messages and then each member's membership changes, in the order of `names`.
+    """
 
     join: RawDot
     names: tuple[str, ...]
     members: tuple[TransferredMember, ...]
-    """All members but the contact and the joiner."""
+    """All members except the joiner and the member that admits it."""
     taken: tuple[int, ...]
     stable: tuple[int, ...]
     nodes: tuple[TransferredNode, ...]
-    """The delivered dots that are still in the contact's causal graph, in delivery order."""
+    """The delivered dots that are still in the admitting member's causal graph, in delivery order."""
     context: tuple[RawDot, ...]
     seen: tuple[RawDot, ...] | None
     """The immediate predecessors of the next message, counting only messages; `None` if equal to `context`."""
@@ -333,7 +339,7 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     state: bytes | None
     """The application's state; `None` if it has no state, and empty if the host transfers the state out of band."""
     epochs: tuple[int, int, int] = (0, 0, 0)
-    """The membership epochs of the latest applied, the latest stable and the latest delivered `ForgetDot`."""
+    """The epochs of the latest applied, stable and delivered proposals to drop former members (`ForgetDot`)."""
     born: dict[str, int] = msgspec.field(default_factory=dict)
     backlog: BacklogState | None = None
     final_counts: tuple[RawDot, ...] = ()
@@ -358,7 +364,7 @@ class TransferAhead(TransferWithRoles, frozen=True, array_like=True, gc=False, t
     """
 
     word: tuple[int, ...] = ()
-    """The version vector that the contact's application has consumed, which is the causal past of the join."""
+    """The version vector that the admitting member's application has consumed, which is the causal past of the join."""
 
 
 class DotNode(msgspec.Struct, eq=False, gc=False):
@@ -375,9 +381,11 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     past: int = 0
     """Once delivered: the packed vector of the dot itself and all that happened before it."""
     tag: Tag | None = None
-    """Once delivered: the tag, if the dot is a message that the application gets."""
+    """The causal tag of the dot once it is delivered, if the dot is a message that the application gets."""
     kept: Dotted | bytes | None = None
-    """The received dot, kept for members that lack it; only the payload if `tag` has the rest; `None` until it arrives.
+    """The received message, kept for members that lack it, or `None` until it arrives.
+
+    Only the payload is kept if `tag` implies the other fields.
     """
     digest: int = 0
     """The checksum of the dot's content and causal past once it is delivered; 0 until then."""
