@@ -143,7 +143,7 @@ def test_a_planted_change_of_a_default_is_a_break(old_player, tmp_path, limit, v
     [
         ("self._prepare_to_enter()", "await asyncio.sleep(1)", "buses:30", "waits to get in"),
         (
-            "self._make_fence()  # the message filter must date from entering, and a forked process needs its own id",
+            "self._make_fence()  # the duplicate filter must start now, and a forked process needs a bus id of its own",
             "self._ballast = [[] for _ in range(9999)]",
             "web:visitors_leave",
             "objects",

@@ -36,7 +36,8 @@ class Job[T]:
                 task.get_loop().call_soon_threadsafe(task.cancel)
 
     async def _run(self) -> T:
-        # Record the task here, since `begin` would get no task if the eagerly started work raised `SystemExit`.
+        # Record the running task here. If the eagerly started coroutine raised `SystemExit`, the code that created the
+        # task would never receive it.
         self.task = cast("asyncio.Task[T]", asyncio.current_task())
         self.task.add_done_callback(self._on_end)
         # The callback may refer to this job, and that cycle would keep the result alive until a garbage collection.

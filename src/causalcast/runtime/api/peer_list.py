@@ -23,7 +23,8 @@ def with_contacts_from_peers(settings: Settings, stack: Stack) -> Settings:
     if isinstance(stack, TreeStack) and settings.policy.skips_unreachable:
         names.sort()
         if names[0] < settings.name:
-            # Wait for the root only at the first start, where programs rely on that. A bus that rejoins does not wait.
+            # Wait for the root of the LoCaMu tree only at the first start, where programs rely on that wait. A bus that
+            # rejoins after an eviction does not wait.
             wait_s = GRACE_S if settings.rejoin_hints is None else 0.0
             settings = replace(settings, first_peer=settings.peers[names[0]], parent=names[0], root_wait_s=wait_s)
         else:

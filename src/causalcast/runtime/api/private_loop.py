@@ -57,7 +57,8 @@ def _loop_of_this_greenlet() -> Iterator[None]:
     finally:
         swap()
         is_active = False
-        if greenlet.gettrace() is on_switch:  # otherwise a later tracer still chains to this tracer
+        # Restore the earlier greenlet trace function, unless a function that was installed later chains to this one.
+        if greenlet.gettrace() is on_switch:
             greenlet.settrace(earlier)
 
 
@@ -113,6 +114,6 @@ class PrivateLoop:
                     for task in tasks:
                         task.cancel()
                     loop.run_until_complete(asyncio.wait(tasks))
-                # In this last iteration, the results of the cancelled tasks also reach their callers.
+                # During this last run of the event loop, the results of the cancelled tasks also reach their callers.
                 loop.run_until_complete(loop.shutdown_asyncgens())
                 loop.close()

@@ -16,12 +16,15 @@ from typing import Final
 from causalcast.model import ProcessId, Tag
 
 ENTRIES: Final = 4096
-"""The most pairs of origin and topic whose last message is remembered, and the most origins of dropped pairs."""
+"""The most (sender, topic) pairs whose last message number is remembered.
+
+It also limits the senders for which a summary of the dropped pairs is kept.
+"""
 
 ALL_TOPICS: Final = ""
-"""The key that stands for all topics once their entries were dropped.
+"""The topic key that stands for all topics, used for a sender whose per-topic history was dropped.
 
-A loss notice for it gives all subscribers a gap.
+A loss notice for this key reports a gap to all subscribers.
 """
 
 

@@ -52,9 +52,9 @@ class MissingMembers:
         self._addresses: dict[ProcessId, Address | None] = {}
         """The last listening addresses of the unreachable and the evicted members."""
         self._joined_at: dict[str, float] = {}
-        """When each member name last joined.
+        """When each member name last joined the group.
 
-        It is kept only where joiners get no backlog, so the names are a fixed list.
+        It is recorded only on protocols that send joiners no earlier messages. There the names are a fixed list.
         """
         self._side = 1
         """The size of this member's partition at the last membership event: the reachable members and itself."""

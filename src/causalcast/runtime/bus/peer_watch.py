@@ -25,7 +25,7 @@ class PeerWatch:
 
     def __init__(self, fence: Fence, table: TopicTable) -> None:
         self.first_peer_start = math.inf
-        """The earliest monotonic time at which any peer started. It is minus infinity once a peer is not a bus."""
+        """The earliest monotonic time at which any peer started, or minus infinity if a peer is a plain `Group`."""
         self._fence = fence
         self._table = table
         self._suspects = Suspects()
@@ -67,7 +67,8 @@ class PeerWatch:
         presumed = islice(host.membership.known_members(), PRESUMED_MEMBERS) if event.alone else ()
         for identity in dict.fromkeys((*event.silent, *presumed)):
             name = member_name(identity)
-            if name in reached or name == member_name(host.name):  # a restarted process can connect before this event
+            # A restarted peer can connect before its previous process is reported as unreachable.
+            if name in reached or name == member_name(host.name):
                 continue
             address = host.membership.address_of(identity)
             machine = name if address is None else address.host

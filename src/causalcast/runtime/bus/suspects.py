@@ -24,13 +24,17 @@ from typing import Final, NamedTuple
 from causalcast.runtime.limits import HANDSHAKE_S, SESSIONS
 
 TOGETHER_S: Final = 15.0
-"""The longest time between the suspicions of two members that fell silent together."""
+"""The longest time between the suspicions of two members for which they count as lost in one network partition."""
 RESTART_S: Final = HANDSHAKE_S
-"""A restart within this time of a suspicion causes no gap: the new process may have bound the port before any probe."""
-RETURN_S: Final = 2 * HANDSHAKE_S
-"""The time from a restarted peer's handshake until the bus decides on a gap. A dial that hung is retried by then.
+"""A peer that restarts within this time of being suspected is assumed to have lost no messages.
 
-No message that comes meanwhile depends on a lost one, since its sender would hold that message or announce its loss.
+Its new process may have bound the port before any probe could find the port closed.
+"""
+RETURN_S: Final = 2 * HANDSHAKE_S
+"""The time from a restarted peer's handshake until the bus decides whether to report lost messages (a gap).
+
+A dial that hung is retried by then. No message that comes meanwhile depends on a lost one, since its sender would hold
+that message or announce its loss.
 """
 KNOWN_NAMES: Final = SESSIONS
 """The most member names whose process id is remembered, and the most suspected members. The latest are kept."""
@@ -40,7 +44,7 @@ class _Suspect(NamedTuple):
     since: float
     host: str
     partition_size: int
-    """How many members this bus still reached, itself included, after all concurrent suspicions."""
+    """How many members this bus still reached, itself included, after it suspected this member and others with it."""
     is_presumed: bool
 
 
@@ -52,7 +56,7 @@ class Suspects:
         """For each member name, the id of the bus process that last sent a handshake under it."""
         self._suspects: dict[str, _Suspect] = {}
         self._replaced: dict[str, _Suspect] = {}
-        """The suspected members that a new process has replaced, until the bus decides whether to report a gap."""
+        """The suspected members that a new process has replaced, until the bus decides whether messages were lost."""
 
     def suspect(self, name: str, host: str, partition_size: int, now: float, *, is_presumed: bool = False) -> None:
         """Note that a member on `host` has fallen silent, and that `partition_size` members remain."""

@@ -131,7 +131,10 @@ class SyncReader[T](ABC):
                 self._report(gap)
 
     def _sleep(self, seconds: float | None) -> bool:
-        """Sleep until the bus's thread signals an item, and return true. On false, the caller must use `_ask`."""
+        """Sleep until the bus's thread signals an item, and return true.
+
+        On false, the caller must fetch items itself.
+        """
         if seconds is not None and not seconds > 0:
             return False
         lock = threading.Lock()

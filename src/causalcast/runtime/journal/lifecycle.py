@@ -14,23 +14,27 @@ HAS_LEFT: Final = "has left its group"
 
 
 class RejoinState(msgspec.Struct, frozen=True, array_like=True):
-    """What an evicted member, or one that has left, keeps for its next join."""
+    """The data that a member keeps for its next join, after it was evicted or has left its group."""
 
     contacts: tuple[tuple[str, int], ...] = ()
     """The addresses of the other members of its group."""
     unconfirmed: tuple[Lost, ...] = ()
-    """The unstable messages that the group may have lost with this member's eviction or leave, see `lost`.
+    """The messages that not all members had acknowledged at this member's eviction or leave, and that may be lost.
 
-    In these events, `certain` means that no other message has both this dot and this run (start of the sender).
+    See `lost`. In these events, `certain` means that no other message has both the same id (dot) and the same run
+    (start of the sender's process).
     """
     runs: tuple[int, ...] = ()
-    """For each message in `unconfirmed`, the run (the start of its sender's process) in which it was sent."""
+    """For each possibly lost message in `unconfirmed`, the number that identifies the start of its sender's process."""
     identity: str = ""
     """The identity that the member had before it was evicted or left."""
     donor: tuple[str, int] | None = None
     """The address of the member whose state is to be copied."""
     given_up: tuple[Gap, ...] = ()
-    """The stable messages that the source of a resync lacks, and that an operator has chosen to discard."""
+    """The messages that every member had acknowledged, but that the member to resync from lacks.
+
+    An operator has chosen to discard them.
+    """
 
 
 class Lifecycle(msgspec.Struct, array_like=True):
@@ -57,11 +61,14 @@ class Lifecycle(msgspec.Struct, array_like=True):
     applies: bool = False
     """Whether the journal keeps the application's state."""
     outdated: bool = False
-    """Whether the incarnation ended because it had lost state, so that it may have used a dot twice."""
+    """Whether this incarnation ended because it had lost state, so that it may have used a message id twice."""
     rejoin_state: RejoinState = RejoinState()
-    """The still unresolved part of what the previous incarnation kept for rejoining."""
+    """The previous incarnation's data for rejoining, such as possibly lost messages, as far as it is unresolved."""
     donor: str = ""
-    """The member to resync from. This field and the next two come from the `RemovalNoticed` of the incarnation."""
+    """The member whose state the next incarnation must copy (resync from).
+
+    This field and the next two come from the record `RemovalNoticed` that ended this incarnation.
+    """
     donor_address: tuple[str, int] | None = None
     forced: bool = False
     given_up: tuple[Gap, ...] = ()
@@ -88,7 +95,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
         self.entered = True
 
     def inherit(self, rejoin_state: RejoinState) -> None:
-        """Store what the previous incarnation kept for rejoining, or the part of it that is still unresolved."""
+        """Store the previous incarnation's data for rejoining: peer addresses and possibly lost messages."""
         self.rejoin_state = rejoin_state
         self.given_up = rejoin_state.given_up or self.given_up
 

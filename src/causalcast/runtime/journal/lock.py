@@ -60,7 +60,7 @@ class JournalLock:
             if not self.name.is_lost():
                 break
             close_lock(descriptor)  # the previous holder deleted the lock file after this process opened it
-        with contextlib.suppress(OSError):  # whoever may copy the journal may copy all its files
+        with contextlib.suppress(OSError):  # give the lock file the journal's permissions, so that backups can read it
             os.fchmod(descriptor, journal.stat().st_mode & 0o666)
         self._descriptor = descriptor
         self._process = os.getpid()
@@ -76,7 +76,7 @@ class JournalLock:
             os.pwrite(self._descriptor, mark.encoded(), 0)
 
     def close(self) -> None:
-        """Release the lock, and remove its file unless the next start still needs the `found_mark`."""
+        """Release the lock. Remove the lock file, unless the next start still needs the synced log position in it."""
         if self._descriptor < 0:
             return
         if self._process == os.getpid() and self.found_mark is None and not self.name.is_lost():

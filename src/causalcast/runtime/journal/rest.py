@@ -18,7 +18,10 @@ class IdleDetector:
         self._quiet_since: float | None = None
 
     def has_begun(self, logged: int, now: float, *, keeps_backlog: bool) -> bool:
-        """Return true once per idle period. Call this at every tick with `Journal.logged`, which a snapshot resets."""
+        """Return true once in each idle period that follows heavy writing, when the journal should release free space.
+
+        Call this at every tick. `logged` is the number of bytes logged since the last snapshot.
+        """
         grown = logged - self._logged if logged >= self._logged else logged
         self._logged = logged
         self._written += grown

@@ -43,7 +43,7 @@ _ONE_WORD: Final = struct.Struct("=Q")
 _BEFORE = 5
 _VOLUME = 6
 FIRST = 7
-"""Word offsets in an extent: the previous segment's length, this segment's number, and the first record."""
+"""The offsets, in 8-byte words, of the previous log segment's length, this segment's number, and its first record."""
 PRELUDE: Final = 2
 """The number of 8-byte words before a record's data: its length and its checksum."""
 TAKE: Final = 1 << 63
@@ -116,7 +116,7 @@ class MappedVolume(_Extent):
         position = self._position
         if position >= self._last:
             return False
-        # The next word is zero already, so this one store completes the record.
+        # The following word is already zero, which marks the end of the log, so this one write completes the record.
         self._words[position] = TAKE | time_ns
         self._position = position + 1
         return True
@@ -134,7 +134,7 @@ class MappedVolume(_Extent):
         words = self._words
         checked = end, crc32(body, self._until(position))
         self._torn = True
-        # Clear the first word, where an interrupted call may have left a one-word record.
+        # Clear the record's first word, where an interrupted call may have left an 8-byte record of a consumed event.
         words[position] = 0
         if length < _WRITTEN_BYTES or not self._write(start, body):
             self._bytes[start : start + length] = body
@@ -191,7 +191,7 @@ class MappedVolume(_Extent):
         self.release_pages()
 
     def release_pages(self) -> None:
-        """Take the extent out of the process's resident memory, until it is next written."""
+        """Take this region of the write-ahead file out of the process's resident memory, until it is next written."""
         if sys.platform == "linux":
             # The page cache keeps the writes. Once unmapped, the pages need not be write-protected one by one at the
             # sync.
@@ -263,7 +263,8 @@ class WrittenVolume(_Extent):
     def end(self) -> None:
         """Close the log segment to further records, and hide any record that an interrupted write has left."""
         if self._torn:
-            # If the disk is full, the word that makes the record visible was not written either.
+            # Zero the length of the interrupted record. If that fails because the disk is full, the length was never
+            # written, so the record is invisible anyway.
             with suppress(OSError):
                 self._write_at(self._position * WORD, bytes(WORD))
 

@@ -24,14 +24,14 @@ class ForeignSeeds:
         self._deployment = deployment
         self._names = names
         self._reached: dict[Address, str] = {}
-        """For each of the `entries`, the IP address from which the last answer came."""
+        """For each configured seed address, the IP address from which its last answer came."""
         self._refusals = ForeignAddresses()
         self._loop = asyncio.get_running_loop()
         self._overruling: asyncio.TimerHandle | None = None
 
     @property
     def conflict(self) -> str:
-        """The reason, for operators, why a configured address refuses this member as foreign; empty if none does."""
+        """Why a configured seed refuses this member as part of another deployment, or empty if no seed does."""
         return self._refusals.reason(self._loop.time())
 
     def is_listed(self, address: Address) -> bool:
@@ -55,7 +55,7 @@ class ForeignSeeds:
             self._overruling = self._loop.call_later(FOREIGN_GRACE_S, self.stop)
 
     def stop(self) -> None:
-        """End the override, so that members of other deployments are again recognized by their address lists."""
+        """Send the deployment digest in handshakes again, so that members of other deployments are refused again."""
         self._deployment.is_overruled = False
         if self._overruling is not None:
             self._overruling.cancel()

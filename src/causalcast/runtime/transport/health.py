@@ -25,7 +25,10 @@ _SAMPLES: Final = 8
 _ECHO_SLACK_S: Final = 0.1
 """The seconds beyond two round trips that a probe's echo may take before it counts as delayed by a queue."""
 _QUEUED_ECHO_S: Final = 1.0
-"""An echo slower than this always counts as queued, since a round trip this long was itself measured in a queue."""
+"""A probe's reply that takes longer than this always counts as delayed by a queue, whatever the measured round trip.
+
+A measured round trip this long was itself caused by a queue.
+"""
 _DATA_BYTES: Final = 4 * 1024
 """The received bytes that count as data traffic. Control frames alone never reach this within `patience_s`."""
 _MARKS: Final = 256
@@ -52,7 +55,7 @@ class LinkHealth(msgspec.Struct, frozen=True):
     behind_s: float = 0.0
     """A lower bound on how long a message from the peer has been in flight, or 0 if none is known to be."""
     relayed_by: ProcessId = ""
-    """The member that reaches the peer and passes its messages on, while this link is down or far behind."""
+    """The member that relays the peer's messages while the direct link to the peer is down or far behind."""
     is_receiving: bool = False
     """Whether data, and not only probes, has come within `patience_s`. A peer whose disk hangs sends only probes."""
 
@@ -66,7 +69,7 @@ class PeerMonitor:
         self.heard = -math.inf
         """The loop time from which the peer's silence counts: its last byte, or a later reset of the timer."""
         self.report = (-math.inf, 0)
-        """When the last answered probe was sent, and the peer's next sequence number that the echo reported."""
+        """When the last answered probe was sent, and the next frame number that the peer reported in its reply."""
         self._samples: deque[float] = deque(maxlen=_SAMPLES)
         self._probed_at: float | None = None
         """When the outstanding probe was sent, or `None` if no probe awaits its echo."""
@@ -79,7 +82,10 @@ class PeerMonitor:
         self._received_at_data = 0
         self._deadline: asyncio.TimerHandle | None = None
         self._silent_at: float | None = None
-        """The time of the peer's last byte (`heard`) when a probe last timed out. The peer is silent while equal."""
+        """The time of the peer's last byte, as recorded when a probe last timed out.
+
+        The peer counts as silent until a later byte arrives.
+        """
         self._marks: deque[tuple[int, float]] = deque()
         """Sequence numbers that the peer has reported and that have not arrived yet, each with the report's time."""
 
@@ -162,7 +168,10 @@ class PeerMonitor:
         return max(now - self._probed_at - 2 * (self.round_trip_s or 0.0) - _ECHO_SLACK_S, 0.0)
 
     def reconnected(self, now: float, next_number: int, *, has_restarted: bool) -> None:
-        """Reset the probes for a new connection. A peer that has restarted may have moved, and have lost frames."""
+        """Reset the probes for a new connection.
+
+        After a restart the peer may have a new round trip, and lost frames.
+        """
         self._end_probe()
         if has_restarted:
             self._samples.clear()

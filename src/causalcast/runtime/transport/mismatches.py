@@ -45,7 +45,8 @@ async def is_member_without_tls(candidate: Candidate) -> bool:
         async with asyncio.timeout(HANDSHAKE_S):
             reader, writer = await asyncio.open_connection(sock=await connect([candidate], HANDSHAKE_S))
             try:
-                # A service such as a web server answers only a whole line, and would delay the start until the timeout.
+                # Pad the probe with newlines. An unrelated service such as a web server answers only a whole line, and
+                # would otherwise delay the start until the timeout.
                 writer.write(TLS_HANDSHAKE.ljust(HEADER.size, b"\n"))
                 _, kind, code = HEADER.unpack(await reader.readexactly(HEADER.size))
             finally:

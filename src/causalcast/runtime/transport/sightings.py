@@ -40,7 +40,10 @@ class Sightings:
             del self._addresses[next(iter(self._addresses))]
 
     def forget(self, host: str) -> None:
-        """Forget the observed address of `host`, whose name resolves or was deleted. Peers cannot restore it."""
+        """Forget the IP address at which `host` was seen, because DNS now resolves the name or reports it as deleted.
+
+        Reports from peers cannot restore the address.
+        """
         self.saw(host, "")
 
     def learn(self, told: Iterable[tuple[str, str]]) -> None:

@@ -89,6 +89,7 @@ class SyncService[T: SyncRequest | Message = SyncRequest](SyncReader[T]):
 
     @override
     def _hand_over(self) -> None:
-        # Reading a request may publish a new offer, which must not happen while the member is receiving.
+        # Wake the reading threads in a later callback. Reading a request may make the responder announce itself under a
+        # new id, and the member must not send while it processes a received message.
         if self._sleepers:
             asyncio.get_running_loop().call_soon(super()._hand_over)

@@ -7,13 +7,16 @@ from causalcast.protocols.locamu.shape import LABELLED
 
 
 class GivenStates:
-    """The application states for joiners that release 0.1.0 logged as `Given`, since its protocol carried them."""
+    """The snapshots of the application's state that release 0.1.0 sent to joiners and logged as `Given` records."""
 
     def __init__(self) -> None:
         self._states: deque[bytes | None] = deque()
 
     def add(self, state: bytes | None) -> None:
-        """Queue a logged state that the protocol will ask for during the next input. `None` stands for a failure."""
+        """Queue a logged application state, which the protocol requests while the next input is replayed.
+
+        `None` means that the application had failed to provide its state.
+        """
         self._states.append(state)
 
     def take(self, name: ProcessId) -> bytes | None:
