@@ -67,7 +67,7 @@ class BulkRows:
         return [(key, changes.pop(key)) for key in rows if key < first_key]
 
     def take(self) -> Iterator[RowGroup]:
-        """Yield each row once, mostly in the order of their first writes. What is yielded is no longer kept here."""
+        """Yield and release each buffered row once, mostly in the order in which the rows were first written."""
         changes = self._changes
         while self._stored:
             group = self._stored.popleft()

@@ -37,7 +37,7 @@ class Inbox:
     """The queue of events of one host, and its bounds."""
 
     folds: ClassVar[bool] = False
-    """Whether `Stable` events can be removed from the queue with `fold` and kept elsewhere, see `Idleness`."""
+    """Whether `fold` can remove `Stable` events from the event queue for the caller to keep, see `Idleness`."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -50,7 +50,7 @@ class Inbox:
         self.arrived = asyncio.Event()
         """Wakes an application that waits for an event. It is set when the queue grows or the group closes."""
         self.on_arrival: Callable[[], object] = self.arrived.set
-        """Called when the queue is not empty, or events wait to be unsealed."""
+        """Called when the event queue is not empty, or when events wait for their payloads to be decrypted."""
         self.topic_filter = TopicFilter(has_labels=host.stack.one_order)
         self.missed = 0
         """The number of messages that gaps have reported as missed since this process started."""
@@ -88,13 +88,13 @@ class Inbox:
 
     @property
     def overflows(self) -> bool:
-        """Whether the queue may just have reached a bound, so that `update_reading` is due."""
+        """Whether the event queue may just have become full, so that the host must call `update_reading`."""
         is_due = len(self.queue) >= QUEUED_EVENTS or self._host.mesh.traffic.unpacked >= self._measure_at
         return is_due and not self.is_full and not self._waiting
 
     @property
     def has_spare_room(self) -> bool:
-        """Whether the queue is below both its bounds."""
+        """Whether the event queue is below its limits on both events and bytes."""
         return not self.queue_reaches(1)
 
     def queue_reaches(self, share: float) -> bool:

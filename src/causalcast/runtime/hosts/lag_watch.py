@@ -55,7 +55,7 @@ class LagWatch:
         end_grant: Callable[[], object],
         log: Callable[[int, str], None],
     ) -> None:
-        """`end_grant` brings the counts of the host and of its group up to date."""
+        """`end_grant` ends the open batch of sends or events, so that the message counters are up to date."""
         self._facts = facts
         self._clock = clock
         self._log = log
@@ -114,7 +114,7 @@ class LagWatch:
         }
 
     def _sample(self, now: float) -> dict[ProcessId, float]:
-        """Record the items that have become unacknowledged, and return the ages."""
+        """Record the time of newly unacknowledged items, and return the age of each peer's oldest item."""
         if self._counts is None:
             return {}
         self._end_grant()
@@ -125,7 +125,8 @@ class LagWatch:
         longest: dict[Hashable, int] = {}
         for sequence, last, length, _ in waiting:
             ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
-            if ledger is None or last < ledger.last:  # a link's frames can be renumbered
+            # Start a new record if the numbers have gone back, as when a link renumbers its frames.
+            if ledger is None or last < ledger.last:
                 ledger = Lag(now_ms)
             if last > ledger.last:
                 ledger.sent(last, 1, now_ms)
@@ -154,7 +155,7 @@ class LagWatch:
         self._warned = {
             peer: now if peer in slow else then for peer, then in self._warned.items() if now - then < 2 * LAG_WARNING_S
         }
-        # A peer that has just come back gets a moment to catch up.
+        # Warn only of a lasting lag, so that a peer that has just reconnected has time to catch up.
         lasting = (peer for peer, since in self._slow_since.items() if now - since >= STALL_WARNING_S)
         if names := sorted(
             peer for peer in lasting if not (peer in self._warned or self._facts.is_between_links(peer))

@@ -36,7 +36,7 @@ class Acknowledgements(Protocol):
         """Ask the other members to acknowledge the message of `tag` at once, see `AckRequests.ask`."""
 
     def change(self, tag: Tag) -> Awaitable[None]:
-        """Wait until `count_receivers` or `disks` may have changed for `tag`, or `BaseHost.wake_all` is called."""
+        """Wait until more members may have acknowledged the message of `tag`, or the host wakes all waiting tasks."""
 
 
 class Backlog(Protocol):
@@ -75,14 +75,17 @@ class Multicast(Protocol):
 
 
 class HeldTopics(Protocol):
-    """Manages the topics whose multicasts and state this member holds. A `check` raises once the member has stopped."""
+    """Manages the topics that this member *holds*: it receives their multicasts, and stores their state.
+
+    A method's `check` argument raises once the member has stopped.
+    """
 
     @property
     def held(self) -> Collection[str]:
-        """The topics that this member holds, as of the events consumed so far."""
+        """The topics whose state this member stores, as of the events consumed so far."""
 
     def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
-        """Return the holders of each topic that is or was held."""
+        """Return, for each topic that is or was stored anywhere, the members that store its state (its holders)."""
 
     def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
         """Return whether this member would itself receive a multicast to `topic` or `to` that it sent now."""
@@ -91,16 +94,16 @@ class HeldTopics(Protocol):
         """Let the group multicast from now on, see `Group.begin_multicast`."""
 
     async def wait_for_holders(self, topic: str) -> None:
-        """Wait until a holder of `topic` is known."""
+        """Wait until some member is known to store the state of `topic`."""
 
     async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
-        """Become a holder of `topic`, see `Group.hold`."""
+        """Start storing the state of `topic` and receiving its multicasts, see `Group.hold`."""
 
     async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
-        """Cease to be a holder of `topic`, see `Group.drop`."""
+        """Stop storing the state of `topic` and receiving its multicasts, see `Group.drop`."""
 
     async def prepare_leave(self, check: Callable[[], None], seconds: float) -> None:
         """Wait until other members have all the topics' data that only this member may have."""
 
     def prepare(self) -> AbstractContextManager[None]:
-        """Return a context in which the application may start to hold topics. `Lost` events wait until it exits."""
+        """Return a context manager that delays `Lost` events, while the application acquires the topics it stores."""

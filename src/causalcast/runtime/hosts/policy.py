@@ -14,7 +14,7 @@ from causalcast.runtime.limits import BUS_BACKLOG_BYTES, BUS_START_S, BUS_WELCOM
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Policy:
-    """The rules of one member. Only `group_policy` and `bus_policy` make one, so other combinations are untested."""
+    """The rules in which a bus member and a group member differ. Only these two combinations of rules are tested."""
 
     skips_unreachable: bool
     """Whether the member bootstraps or joins although some addresses of its `join` list do not answer."""
@@ -23,11 +23,11 @@ class Policy:
     evicts_without_quorum: bool
     """Whether a minority evicts unreachable members too, provided that no member has a journal or a state."""
     resolves_split_brain: bool
-    """Whether the member looks for other groups of its deployment, merges with them, and survives a lost root."""
+    """Whether the member seeks and merges with other groups of its deployment, and replaces a lost tree root."""
     drops_when_alone: bool
     """Whether a member of an overlay without neighbours drops its oldest messages, instead of blocking the sender."""
     bypasses_unconnected: bool
-    """Whether the waves of VCube-PS go around a member without a connection before it counts as silent."""
+    """Whether VCube-PS routes messages around a disconnected member before the failure detector suspects it."""
     flushes_before_close: bool
     """Whether the application waits for acknowledgements before it closes, and reports possible losses itself."""
     reads_envelopes: bool
@@ -75,6 +75,7 @@ def bus_policy() -> Policy:
         has_operator=False,
         discovery_round_s=BUS_START_S,
         welcome_s=BUS_WELCOME_S,
-        # A backlog goes a little beyond its bound, since other senders continue until they reach their own.
+        # Allow for more than the limit of the backlog for unreachable members, since other members keep sending until
+        # they reach their own limits.
         backlog_memory_bytes=2 * BUS_BACKLOG_BYTES,
     )

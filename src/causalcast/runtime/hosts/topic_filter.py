@@ -14,7 +14,7 @@ class TopicFilter:
     __slots__ = ("_has_labels", "left")
 
     def __init__(self, *, has_labels: bool) -> None:
-        """Without `has_labels` the protocol itself ends a subscription, and all events pass."""
+        """`has_labels` says that every member receives all topics. Otherwise no event needs to be filtered."""
         self._has_labels = has_labels
         self.left: dict[str, None] = {}
         """The topics that are unsubscribed, the oldest first. A journal's snapshot has them."""

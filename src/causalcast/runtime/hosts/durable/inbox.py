@@ -35,7 +35,7 @@ class DurableInbox(Inbox):
         """How many messages beyond `PENDING_MESSAGES` may currently wait for their causal predecessors."""
 
     def replace_by_gaps(self, gaps: Sequence[Gap]) -> None:
-        """Take note that messages in the queue were just replaced by `gaps`."""
+        """Count and log the `gaps` (reports of missed messages) that have just replaced messages in the event queue."""
         self.rewrites += 1
         if gaps and not self._host.is_replaying:
             self.report_gaps(gaps)
@@ -81,7 +81,10 @@ class DurableInbox(Inbox):
 
     @override
     def update_reading(self, link: DurableLink | None = None) -> None:
-        """Pause or resume reading on the links. `link` has just brought messages, and may have too many undelivered."""
+        """Pause or resume reading on the links.
+
+        The peer of `link` has just sent messages, and too many of them may now wait for their causal predecessors.
+        """
         host = self._host
         self._measure()
         pending = host.process.pending
@@ -96,7 +99,7 @@ class DurableInbox(Inbox):
         self._more_pending = count
 
     def restore(self, state: HostState) -> None:
-        """Restore the queue from a snapshot. It begins with consumed events that the application had not finished."""
+        """Restore the event queue from a snapshot, starting with the consumed events that are to be redelivered."""
         host = self._host
         self.topic_filter.left = dict.fromkeys(state.unsubscribed)
         self.queue.extend(events(state, host.roster, one_roster=host.one_roster))

@@ -22,7 +22,7 @@ class FixedDeparture(Departure):
 
     @property
     def settled(self) -> bool:
-        """Whether all that was sent is acknowledged, and the process has no timer left that could send more."""
+        """Whether all sent frames are acknowledged, and the process has no timer left that could send more."""
         host = self._host
         links = [link for link in host.links.values() if not link.departed]
         # A member that reaches nobody may itself be partitioned. It waits for all peers then, since nobody else could
@@ -33,7 +33,7 @@ class FixedDeparture(Departure):
     @property
     @override
     def has_unacknowledged(self) -> bool:
-        """Whether an own message waits in a link, and no peer is known to have all that it was sent."""
+        """Whether a message of this member waits in a link, and no peer has acknowledged all frames sent to it."""
         host = self._host
         links = [link for link in host.links.values() if link.incarnation or link.unacknowledged]
         if any(not link.unacknowledged and (link.fate == "left" or not link.departed) for link in links):

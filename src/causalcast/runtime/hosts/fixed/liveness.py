@@ -123,8 +123,8 @@ class FixedLiveness(DurableLiveness):
         # Announce suspicions only on stacks that tolerate failures. Programs for the other stacks expect no such event.
         if stack.suspects:
             self.announce_suspicions()
-        # A crashed member's messages are relayed over the other links, behind all that these have buffered. So allow
-        # more messages to wait for their causes.
+        # A crashed member's messages are relayed over the other links, behind those links' buffered frames. So allow
+        # more messages to wait for their causal predecessors.
         host.inbox.allow_more_pending(2 * RESEND_FRAMES if stack.relays and self.detector.silent else 0)
         if stack.suspects or stack.relays:
             host.perform(Trusted(peer) if seconds is None else Suspected(peer))

@@ -6,7 +6,7 @@ made when it is needed and closed after 30 s without use, so each member must st
 `causal-aggregation` also to each other. `Group.links` lists the links in use.
 
 `FixedLiveness` owns this part, and the host reports its sends and the changes of its links. A `Rumour` names no epoch,
-so it concerns only the first holder of each name. A rumour of silence is never believed: its receiver checks that
+so it concerns only the first holder of each name. A report of silence is never believed: its receiver checks that
 member itself.
 """
 
@@ -42,7 +42,7 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
     """Gossip about other members: their incarnations, which of them seem silent, and which have left."""
 
     incarnations: dict[str, Annotated[int, msgspec.Meta(gt=0)]]
-    """By name, the incarnations of the members that were met."""
+    """For each member that some member has connected to, the incarnation that was found under its name."""
     silent: list[str]
     left: list[str]
     """The members that have shut down permanently."""
@@ -51,7 +51,7 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
 
 
 def with_liveness_gossip(stack: Stack) -> Stack:
-    """Return `stack` as the members of a large group run it."""
+    """Return `stack` adapted to a large group, whose members keep few connections and gossip about liveness."""
     stack = deployed(stack, is_sparse=True) if Known in stack.wire_types else stack
     return replace(stack, wire_types=(*stack.wire_types, Rumour))
 
@@ -62,7 +62,7 @@ def cube_of(host: DurableHost) -> VCube:
 
 
 def report_two_incarnations(host: DurableHost, peer: ProcessId) -> None:
-    """Log that members have met different processes under one name and epoch."""
+    """Log an error because two different processes were seen under one member name and epoch."""
     harm = f"members have met two incarnations of {peer}, and may differ"
     host.log(logging.ERROR, f"{harm}: start all members afresh")
 
@@ -84,7 +84,7 @@ class LivenessGossip:
         self._told: set[ProcessId] = set()
         """The neighbours that have been sent all gossip except the pending `_news`."""
         self._silence_told_at: dict[ProcessId, float] = {}
-        """For each member, when a rumour of its silence was last passed on."""
+        """For each member, when a report of its silence was last forwarded."""
         self._census = -math.inf
         """When all members were last probed, to count the reachable ones."""
         self._ticking: asyncio.TimerHandle | None = None
@@ -113,7 +113,8 @@ class LivenessGossip:
 
     def peers_in_use(self) -> list[ProcessId]:
         """Return the neighbours, and the other peers that are connected, have departed or have refused a connection."""
-        # A connection that is being made on demand says nothing yet. If it does not come about, the peer is suspected.
+        # Omit peers that are still being dialled on demand, since their state is unknown. If the dial fails, the
+        # failure detector suspects the peer.
         known = (peer for peer, link in self._links.items() if link.connected or link.departed or link.refusal)
         return [*self._mesh.neighbours, *known]
 
@@ -127,7 +128,7 @@ class LivenessGossip:
         """Stop gossiping that `peer` has left, because its link has reopened."""
         self._left.pop(peer, None)
 
-    # ------------------------------------------------------------------ rumours
+    # ------------------------------------------------------------------ gossip
 
     def met(self, link: DurableLink) -> None:
         """Record the incarnation of a peer that has connected, and plan to resend all gossip to it."""

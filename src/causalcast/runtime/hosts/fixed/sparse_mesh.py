@@ -70,7 +70,7 @@ class SparseMesh(Mesh):
         return tuple(state for state in super().states() if state.connected or state.peer in needed)
 
     def need(self, peer: ProcessId) -> None:
-        """Have a connection to `peer` until a `review` finds no use for it."""
+        """Open a connection to `peer`, and keep it until a periodic `review` finds it unused."""
         if peer not in self._demands and self._server is not None and not self._closed:
             now = self._loop.time()
             self._demands[peer] = _Demand(self._connect(self.links[peer]), now, now, self.links[peer].progress)
@@ -96,8 +96,8 @@ class SparseMesh(Mesh):
             if self._is_wanted(link) or link.progress != demand.progress:
                 demand.used = now
                 demand.progress = link.progress
-            # The end that probes drops an unused connection's demand sooner than the dialler, so that it does not ask
-            # for the connection again when the dialler closes it.
+            # The member that asks to be dialled stops wanting an unused connection sooner than the dialler does.
+            # Otherwise it would ask for the connection again when the dialler closes it.
             elif now - demand.used > (UNUSED_S if self._name < peer else UNUSED_S / 2):
                 del self._demands[peer]
                 demand.task.cancel()
@@ -110,8 +110,8 @@ class SparseMesh(Mesh):
 
         These are the peers that have not left, and are either needed or have never been met.
         """
-        # Watch all unmet members at once. Otherwise each suspicion would only make the next absent member a neighbour,
-        # and they would time out one by one.
+        # Watch all members that have never connected at once. Otherwise each suspicion would only make the next absent
+        # member a neighbour, and the absent members would time out one by one.
         for peer, link in self.links.items():
             if not (link.incarnation or link.departed):
                 yield peer, -math.inf

@@ -16,17 +16,20 @@ from causalcast.runtime.hosts.overlay.sessions import Sessions
 
 _DELIVERED: Final = "delivered messages"
 _PER_PEER: Final = 16
-"""The most catch-ups to track on one link. For any further one, the lag counts only the time in the session's queue."""
+"""The most catch-ups (bursts of older messages for a neighbour that lacks them) to track on one link.
+
+For any further catch-up, the reported lag counts only the time in the session's queue.
+"""
 
 
 class _CatchUp(NamedTuple):
     session: Session
     made_bytes: int
-    """The offset in the session's output at which the catch-up's messages end."""
+    """The offset in the session's output at which the resent older messages end."""
     waiting_bytes: int
-    """The bytes up to the end of the catch-up that had not been transmitted when it began."""
+    """The bytes that the session had yet to transmit, including the older messages, when these were queued."""
     position: int
-    """The position in the protocol's log of delivered messages when the catch-up began."""
+    """The position in the protocol's log of delivered messages when the older messages were queued."""
     messages: int
 
 
@@ -58,7 +61,7 @@ class CatchUps:
         return min(catch_up.made_bytes - self._sessions.carried_bytes(catch_up.session), catch_up.waiting_bytes)
 
     def uncarried(self) -> Iterator[Unacknowledged]:
-        """Yield how many delivered messages each catch-up is behind, estimated from its untransmitted bytes."""
+        """Yield how many messages each neighbour that is catching up still lacks, estimated from the unsent bytes."""
         position = self._layer.position
         # No neighbour is known to lack the retained messages, but their delivery times are needed if a new one does.
         yield Unacknowledged(_DELIVERED, position, self._layer.kept_count, ())

@@ -45,7 +45,7 @@ _REMEMBERED: Final = 1024
 
 @dataclass(slots=True)
 class _LinkBacklog:
-    """The age and the credit of one link's backlog, in times of the event loop's clock."""
+    """Since when a link has been congested, and until when its throughput has earned it a pause of the senders."""
 
     since: float
     paid_until: float
@@ -55,7 +55,7 @@ class _LinkBacklog:
 
 
 class CongestionControl:
-    """The backlogs of one member's links, and the pause that it observes. It is the `Pace` of the member's protocol."""
+    """Tracks a member's congested links, and whether its senders are paused. It implements the protocol's `Pace`."""
 
     def __init__(
         self, sessions: Sessions, layer: SafeLinks | None, changed: Callable[[], None], log: Callable[[int, str], None]
@@ -101,7 +101,7 @@ class CongestionControl:
             self._look_after(PAUSE_LEAST_S)
 
     def advanced(self, peer: ProcessId, size: int) -> None:
-        """Credit the link to `peer` with `size` bytes of its backlog, which the peer has got by another link."""
+        """Count `size` bytes of the backlog for `peer` as transmitted, since the peer got them over another link."""
         session = self._sessions.session_with(peer)
         if session in self._backlogs:
             self._backlogs[session].paid_until += size / HEALTHY_BYTES_PER_S
@@ -112,7 +112,7 @@ class CongestionControl:
         self._polling = self._loop.call_later(seconds, self._poll)
 
     def _poll(self) -> None:
-        """Update each backlogged link's credit, and begin or renew a pause of the senders if any link has credit."""
+        """Poll the congested links, and begin or renew a pause of the senders if any link drains fast enough."""
         self._polling = None
         now = self._loop.time()
         self._backlogs = {session: each for session, each in self._backlogs.items() if self._has_backlog(session)}
@@ -124,7 +124,8 @@ class CongestionControl:
         doublings = min(int(age_s / 4 / PAUSE_LEAST_S).bit_length(), _LENGTHS - 1)
         seconds = PAUSE_LEAST_S * 2**doublings
         if paced and self._paused_until - now < seconds / 2:
-            # Members that renew a pause at the same time choose the same number, so their floods merge.
+            # Members that renew a pause at the same time choose one id, so that their flooded `PAUSE` frames are
+            # dropped as duplicates.
             serial = (self._serial + 1) % _SERIALS if self.is_paused else random.randrange(_SERIALS)
             self.pause(serial * _LENGTHS + doublings)
         self._look_after(seconds / 4)
@@ -135,7 +136,8 @@ class CongestionControl:
 
     def _settle(self, session: Session, backlog: _LinkBacklog, now: float) -> bool:
         """Credit a link for the bytes transmitted since the last poll. Return whether senders must pause for it."""
-        # Written bytes would not do: a link of CPTCast writes nothing while its announcement waits in the kernel.
+        # Count transmitted bytes, not written bytes: a link of CPTCast writes nothing while its announcement waits in
+        # the kernel's buffer.
         carried_bytes = self._sessions.carried_bytes(session)
         new_bytes = 0 if backlog.carried_bytes is None else carried_bytes - backlog.carried_bytes
         backlog.paid_until += new_bytes / HEALTHY_BYTES_PER_S
@@ -143,7 +145,7 @@ class CongestionControl:
             self.bottlenecks.add(session.peer, now - backlog.looked_at, new_bytes)
         backlog.looked_at = now
         backlog.carried_bytes = carried_bytes
-        # Both credit and debt are bounded, so that a change of the link's rate counts soon.
+        # Bound the pause time that a link has earned or overdrawn, so that a change of its rate takes effect soon.
         backlog.paid_until = min(max(backlog.paid_until, now - 2 * LAG_S), now + 2 * LAG_S)
         return backlog.paid_until > now and not session.peer_flags & STUCK
 

@@ -130,7 +130,7 @@ class OverlayDeparture(Departure):
                 await host.until(lambda: not self._owes(), end - host.loop.time())
 
     def _owes(self) -> bool:
-        """Return whether the process has messages that it has yet to pass on."""
+        """Return whether the protocol has messages that it has yet to forward to neighbours."""
         return any(map(self._host.process.tables().get, OWED))
 
     @override

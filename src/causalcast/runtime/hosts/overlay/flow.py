@@ -40,7 +40,8 @@ class OverlayFlow(FlowControl):
         host = self._host
         watch = host.mesh.watch
         if host.congestion.is_paused:
-            # A relay's own few messages need not wait for a session that others have filled.
+            # During a congestion pause, a member that sends little need not wait for sessions that forwarded messages
+            # have filled.
             return host.congestion.allowance > 0 and watch.full <= watch.paced and host.own_messages.has_room
         return not watch.full and host.own_messages.has_room
 

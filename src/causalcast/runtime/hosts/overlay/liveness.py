@@ -52,7 +52,8 @@ class OverlayLiveness(Liveness):
         yield from host.mesh.uncarried()
         if host.layer is not None:
             yield from host.catch_ups.uncarried()
-            # Every message that is delivered here is also appended to each lazy link's queue of withheld messages.
+            # Every delivered message is also queued for each lazy link (a link outside the broadcast tree), so the
+            # count of deliveries numbers these queues.
             delivered = counts[Tag] + counts[Delivered] + len(host.inbox.queue)
             for peer, length in host.layer.withheld_counts().items():
                 yield Unacknowledged(("withheld", peer), delivered, length, (peer,))

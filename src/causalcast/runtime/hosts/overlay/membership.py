@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.overlay.host import OverlayHost
 
 _PROGRESS_BYTES: Final = 4096
-"""The least that a contact must send per `JOIN_S` for a join to go on. Heartbeats and refusals are far smaller."""
+"""The fewest bytes that a contact must send per `JOIN_S`, or the join times out. Heartbeats alone are far fewer."""
 
 
 class OverlayMembership(Membership):
@@ -49,7 +49,7 @@ class OverlayMembership(Membership):
         host = self._host
         sessions = host.mesh
         contact = await host.bootstrap.find() if self._contacts else None
-        # No member can know a port that the system has just chosen.
+        # Listen for surviving members only at a configured address, since none can know an ephemeral port.
         if (
             not self._contacts
             and host.settings.policy.resolves_split_brain
@@ -85,7 +85,7 @@ class OverlayMembership(Membership):
         host.after_input()
         if not await self._wait_for_contact(lambda: self.is_member):
             reason = f"it was not admitted within {JOIN_S:g} s; is the contact a member itself?"
-            # A bus has no operator who could try again.
+            # A bus retries the join by itself after a `ContactLostError`, since it has no operator to do so.
             error = ContactLostError if host.settings.policy.retries_join else JoinError
             raise error(host.bootstrap.failure(reason))
         if not self.is_member:
@@ -158,7 +158,7 @@ class OverlayMembership(Membership):
         return self._host.mesh.book.address(peer)
 
     def suppress_outdated(self, message: Outdated) -> None:
-        """Suppress the messages that `message` marks as older than a restart, or forward it to the member concerned."""
+        """Suppress the messages that `message` says predate this member's restart, or forward it to its addressee."""
         host = self._host
         session = host.mesh.session_with(message.member)
         if message.member == host.name and host.restarts is not None:

@@ -106,7 +106,7 @@ class MissingMembers:
     def port_closed(self, name: ProcessId) -> None:
         """Handle a refused connection to `name`: unmark it as missing, if it was only late with an answer.
 
-        It may have left since, and announced its leave to other members.
+        That member may have left since, and announced its leave to other members.
         """
         if name in self._entries and not self._entries[name].has_failed:
             del self._entries[name]

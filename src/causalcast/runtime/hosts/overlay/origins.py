@@ -61,7 +61,7 @@ class OriginRuns:
     def __init__(self, me: ProcessId, incarnation: int, group: str, is_used: Callable[[ProcessId], bool]) -> None:
         """`is_used` returns whether a session or the protocol still relies on which incarnation a name stands for."""
         self.rosters: dict[ProcessId, RunRoster] = {}
-        """For each name without a suffix, the roster that its messages' tags use, which holds its incarnation (run)."""
+        """For each plain member name, the roster in its messages' tags, which records the name's incarnation."""
         if me == member_name(me):
             self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << SUFFIX_BITS) - 1)
         self._group = group
@@ -111,13 +111,13 @@ class OriginRuns:
 
 
 def origins_in(message: Any) -> Iterable[ProcessId]:
-    """Return the origins that a dissemination message mentions. A `Past` mentions only origins of its `State`."""
+    """Return the origins that a broadcast protocol's message names. A `Past` adds none to those of its `State`."""
     counted = [origin for field in _COUNTS for origin, _ in getattr(message, field, ())]
     return (message.origin, *counted) if hasattr(message, "origin") else counted
 
 
 def renamed(message: Any, aliases: Mapping[ProcessId, ProcessId]) -> WireMessage:
-    """Return a message of a dissemination with each origin replaced by its alias, if it has one."""
+    """Return a broadcast protocol's message with each origin's name replaced by its alias, if it has one."""
     changes: dict[str, object] = {}
     for field in message.__struct_fields__:
         value = getattr(message, field)

@@ -36,7 +36,10 @@ class Rendezvous:
         self.candidates: dict[ProcessId, Sequence[ProcessId]] = {}
         """For each of the last `SEEK_ADDRESSES` seeds to answer, the members to connect to if it fails, in order."""
         self._callers: dict[ProcessId, float] = {}
-        """At most `BOOK_ENTRIES` callers of the last `MIXING_S` with the time of their first call, in that order."""
+        """The members that have contacted this seed in the last `MIXING_S`, with the time of each one's first call.
+
+        There are at most `BOOK_ENTRIES`, in the order of these calls.
+        """
 
     def answer(self, caller: ProcessId) -> list[ProcessId]:
         """Record that `caller` has contacted this seed, and return the members to connect to if the seeds fail."""

@@ -51,14 +51,14 @@ class Outdated(WireMessage, frozen=True, array_like=True, gc=False, tag=218):
 
 
 class _Mark(NamedTuple):
-    """A `time.monotonic`, and the `SafeLinks.position` that had been reached by then."""
+    """A monotonic time, and the position that the log of delivered messages had reached by then."""
 
     time: float
     position: int
 
 
 class _Holder(NamedTuple):
-    """The incarnation that has a name or an address."""
+    """The incarnation of a member that currently uses a given name or address."""
 
     incarnation: int
     loss: _Mark | None = None
@@ -134,7 +134,8 @@ class Restarts:
             losses = [each.loss for each in predecessors if is_founder and each.loss and each.loss.time <= started_at]
             latest = map(_Mark, self._times, self._positions)
             at_start = [each for each in latest if each.time <= started_at] if predecessors else []
-            # After a long absence, the messages since the loss are not all kept any more.
+            # If the restarted member was away for long, the log no longer reaches back to its loss. Use the position at
+            # its start then.
             found = (self._layer.counts_at(max(marks).position) for marks in (losses, at_start) if marks)
             if counts := next(filter(None, found), None):
                 yield Outdated(member, counts)
@@ -149,13 +150,13 @@ class Restarts:
     # ------------------------------------------------------------------ the member that has restarted
 
     def learn(self, message: Outdated) -> None:
-        """Stop delivering the messages that `message` names."""
+        """Stop delivering the messages up to the counters in `message`, since they predate this member's restart."""
         for origin, end in message.counts:
             if end > max(self._layer.count(origin), self.outdated.get(origin, 0)):
                 self.outdated[origin] = end
 
     def is_outdated(self, origin: ProcessId, counter: int) -> bool:
-        """Return whether a message that the process delivers is to be left out."""
+        """Return whether a message predates this member's restart, and so must not reach the application."""
         end = self.outdated.get(origin, 0)
         if counter >= end:
             self.outdated.pop(origin, None)

@@ -103,7 +103,7 @@ class Departure(ABC):
         return ABSENT_S < waited_s <= (self._host.liveness.heard_s(peer) or 0.0)
 
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
-        """Return, by origin and topic, the last message that this member keeps although it may not deliver it."""
+        """Return, by origin and topic, the counter of the last message retained here, even if only for forwarding."""
         return {}
 
     def loss_test(self, successor: BaseHost) -> Callable[[ProcessId, str, int], bool]:

@@ -65,7 +65,7 @@ class Liveness(ABC):
 
     @abstractmethod
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterable[Unacknowledged]:
-        """Return what peers have yet to acknowledge, for `LagWatch`. `counts` are the group's, by type of event."""
+        """Return the sequences of items that peers have yet to acknowledge. `counts` has the event totals by type."""
 
     def probe_laggards(self) -> None:
         """Probe peers so that `unacknowledged` can identify slow ones, if the links alone do not show their lag."""

@@ -42,7 +42,7 @@ class AckRequests:
         """For each origin, the counter of the message whose acknowledgement request has not been sent yet."""
         self._hold: asyncio.TimerHandle | None = None
         self._asked: dict[tuple[ProcessId, ProcessId], int] = {}
-        """For each peer and origin, the highest message whose acknowledgement was requested since the last tick."""
+        """For each peer and origin, the highest counter that the peer was asked to acknowledge since the last tick."""
         self._unanswered: dict[tuple[ProcessId, ProcessId], set[int]] = {}
         """For each peer and origin, the messages whose acknowledgement the peer has requested. No set is empty."""
         self._answering: asyncio.Task[None] | None = None
@@ -131,7 +131,7 @@ class AckRequests:
             await self._change()
 
     def _pop_due(self) -> list[ProcessId]:
-        """Drop the requests that are due or about former members, and return the peers that are to be answered."""
+        """Remove the acknowledgement requests that can be answered or are obsolete; return the peers to answer."""
         protocol = self._host.protocol
         askers = set()
         for (peer, origin), counters in list(self._unanswered.items()):

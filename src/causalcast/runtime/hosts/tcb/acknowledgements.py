@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class TCBAcknowledgements:
-    """The `Acknowledgements` of a TCB member."""
+    """Tracks which members have acknowledged a message on TCB, and lets the application wait for more."""
 
     def __init__(self, host: TCBHost) -> None:
         self._host = host

@@ -145,7 +145,7 @@ class Admission:
         host.perform(Admitted(with_state=bool(self._settings.gives), most=len(joiners), ahead=self._may_admit_ahead()))
         for joiner in joiners:
             if state is not None:
-                # The result of `give_state` travels as the one changed row of an empty table.
+                # Send the result of the `give_state` callback as an ordinary state transfer, which has one changed row.
                 self._transfers[joiner] = StateTransfer(TableCopy(StateTable()), math.inf)
                 self._transfers[joiner].copy.changed[""] = state
             if (transfer := self._transfers.get(joiner)) is not None:
@@ -238,10 +238,10 @@ class Admission:
         protocol = host.protocol
         me = mesh.me
         name = question.name
-        # Read the membership before a claim of the name evicts its earlier holders.
+        # Read the membership first, since the caller's claim to a name evicts the members that had that name before.
         expects = self._expects(name)
         present = protocol.present()
-        # A member asks under its identity, which may have a suffix.
+        # A caller that is already a member gives its full identity, so strip any incarnation suffix to get its name.
         plain = member_name(name) if question.member else name
         same_named = [
             each

@@ -108,7 +108,7 @@ class Bootstrap:
         """How many chunks of the state have been received, over all requests."""
 
     def force(self) -> None:
-        """Bootstrap the group without the addresses that do not answer, as an operator has said."""
+        """Bootstrap the group without the addresses that do not answer, on an operator's command."""
         self.forced = True
 
     async def enter(self) -> None:
@@ -292,7 +292,8 @@ class Bootstrap:
     def _found(self, *, is_expected: bool = False) -> None:
         """Bootstrap the group. Initial members that list each other all derive one group id from their names."""
         host = self._host
-        # The check is needless if a running member expects this process, and so accepts it.
+        # Check for the risk of starting a second group only if no running member expects this process, since such a
+        # member would accept it.
         if not is_expected:
             host.membership.check_bootstrap()
         founders = [BookEntry(name, *address, 0) for name, address in self._mesh.listed.items()]
@@ -302,7 +303,7 @@ class Bootstrap:
         host.log(logging.INFO, "bootstraps the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
 
     def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
-        """Adopt `identity` in a group. A plain name gets a message-id suffix, as another group may have used it."""
+        """Take `identity` in a group. A plain name gets a random suffix in its message ids, to keep these unique."""
         self._host.perform(Assumed(identity, group_id, founders, gone, self._settings.apply is not None))
         if identity == self._name:
             self._host.perform(SuffixDrawn(new_suffix()))
@@ -553,7 +554,7 @@ class Bootstrap:
         return size
 
     def _take(self, rows: list[tuple[str, bytes | None]]) -> None:
-        """Give rows of the contact's state to the host, or its one row to `take_state`."""
+        """Load rows received from the contact, or pass their single value to the application's `take_state`."""
         host = self._host
         if self._settings.take_state is None:
             host.snapshots.load_rows(rows)

@@ -56,7 +56,7 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
     early: bool = False
     """Whether the reply to this request may be sent before the journal is synced to disk."""
     patient: bool = False
-    """Whether the callee must keep its reply. Without a body, asks for the reply kept from a broken connection."""
+    """Whether the callee must keep its reply in case the connection breaks. Without a body, fetches that reply."""
 
 
 _PART: Final = msgspec.msgpack.Decoder(_CallPart)
@@ -279,7 +279,7 @@ class CallLines:
     # ------------------------------------------------------------------ an open connection
 
     async def _use(self, line: _CallLine, lane: Lane | None) -> None:
-        """Answer requests and pass on replies until the connection breaks. With a `lane`, also use it for own calls."""
+        """Serve a call connection until it breaks. With a `lane` (peer and kind of call), also make own calls on it."""
         rpc = line.rpc
         # The connection may lead to the peer's previous run, whose last bytes arrived late.
         if self._mesh.predates_restart(rpc):

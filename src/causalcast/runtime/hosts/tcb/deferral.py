@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
 
 class Deferral:
-    """Replaces the phantom timer while phantoms are deferred to heartbeats. A heartbeat costs O(members).
+    """Defers payload-free acknowledgements (phantoms) to heartbeats, in place of their own timer.
 
-    All other calls cost O(1).
+    A heartbeat costs O(members), and all other calls cost O(1).
 
     Invariant: a phantom waits here only while `is_on`, and then the host has no timer for it.
     """
@@ -45,31 +45,31 @@ class Deferral:
     def __init__(
         self, host: MemberCore, last_heard: LastHeard, *, set_timer: Callable[[int], None], fire: Callable[[], None]
     ) -> None:
-        """`set_timer` starts the real phantom timer, and `fire` sends the phantom now."""
+        """`set_timer` starts the timer for the next phantom (payload-free acknowledgement); `fire` sends it now."""
         self.is_on = False
-        """Whether phantoms are currently deferred to heartbeats. Only `beat` sets this to true."""
+        """Whether acknowledgements (phantoms) currently wait for a heartbeat. Only `beat` sets this to true."""
         self._host = host
         self._last_heard = last_heard
         self._set_timer = set_timer
         self._fire = fire
         self._beats_left = 0
-        """How many heartbeats remain until the deferred phantom is sent, or 0 if none is deferred."""
+        """How many heartbeats remain until the deferred acknowledgement (phantom) is sent, or 0 if none is deferred."""
         self._delay_ns = 0
-        """The delay that the protocol has requested for the deferred phantom."""
+        """The delay that the protocol had requested for the acknowledgement (phantom) that is now deferred."""
         self._is_pressed = False
-        """Whether the next phantom must be sent after the usual delay, instead of being deferred."""
+        """Whether the next acknowledgement (phantom) must be sent after the usual delay, not with a later heartbeat."""
         self._prompt_left = 0
-        """How many more phantoms must be sent before any is deferred."""
+        """How many more acknowledgements (phantoms) must be sent promptly, before any may wait for a heartbeat."""
 
     @property
     def longest_s(self) -> float:
-        """How long the phantom of another member may be deferred, at that member and at the collector."""
+        """The longest time for which a peer and a relaying member together may defer the peer's acknowledgement."""
         if not self._host.mesh.all_defer():
             return 0.0
         return HEARTBEAT_S * (COLLECTED_DEFERRAL_BEATS + 1 if self._host.protocol.spared else DEFERRAL_BEATS)
 
     def schedule(self, delay_ns: int) -> None:
-        """Schedule the next phantom after `delay_ns`, or defer it to a later heartbeat."""
+        """Schedule the next acknowledgement (phantom) after `delay_ns`, or defer it to a later heartbeat."""
         if self.is_on and not self._is_pressed:
             self._delay_ns = delay_ns
             self._beats_left = COLLECTED_DEFERRAL_BEATS if self._host.protocol.spared else DEFERRAL_BEATS
@@ -79,35 +79,35 @@ class Deferral:
             self._set_timer(delay_ns)
 
     def cancel(self) -> None:
-        """Forget the waiting phantom, if there is one."""
+        """Cancel the deferred acknowledgement (phantom), if there is one."""
         self._beats_left = 0
 
     def expedite(self) -> None:
-        """Send the deferred phantom, or else the next phantom, after the usual short delay."""
+        """Send the deferred or next acknowledgement (phantom) after the usual short delay, not with a heartbeat."""
         self._is_pressed = True
         if self._beats_left:
             self._beats_left = 0
             self.schedule(self._delay_ns)
 
     def interrupt(self) -> None:
-        """Stop deferring phantoms until a heartbeat finds the membership steady and all peers reachable."""
+        """Stop deferring acknowledgements until a heartbeat finds the membership steady and all peers reachable."""
         self.is_on = False
         self.expedite()
 
     def met(self) -> None:
-        """Stop deferring phantoms because a peer has connected, whose application may soon call `holders`."""
+        """Stop deferring acknowledgements, since a peer has connected and may soon ask who has its messages."""
         self.interrupt()
         if self._host.settings.stable:
             self._prompt_left = PROMPT_PHANTOMS
 
     def send_now(self) -> None:
-        """Send the waiting phantom, if there is one."""
+        """Send the deferred acknowledgement (phantom) at once, if there is one."""
         if self._beats_left:
             self._beats_left = 0
             self._fire()
 
     def beat(self) -> None:
-        """Decide whether to defer, and send a phantom that has waited long enough. Call this before each heartbeat."""
+        """Before each heartbeat, decide whether to defer acknowledgements, and send a deferred one that is due."""
         if not self._may_defer():
             self.interrupt()
             return

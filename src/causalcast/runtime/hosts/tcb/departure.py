@@ -120,14 +120,15 @@ class TCBDeparture(Departure):
         had = self._host.protocol.column(origin)
         has = group.column(origin)
         if had is None or has is None:
-            # An origin that both groups have forgotten predates any split, so its messages are not missing.
+            # The old or the new group has no record of this origin. If the old group has forgotten it, its messages
+            # predate any split and are not missing. If only the new group has no record, they are missing.
             return had is not None
         if has.runs and suffix_of(has.runs) == suffix_of(had.runs):
-            # The message may only be late. It still counts as missing, since the rejoined member's messages do not
-            # depend on it and would overtake it.
+            # A message that the new group lacks may only be late. It still counts as missing, since the rejoined
+            # member's messages do not depend on it and would overtake it.
             return counter > has.count
-        # An initial member of another group may have had this name. Of a member that was evicted long ago, only the
-        # count of messages is known.
+        # The new group knows this name only under another incarnation, such as an initial member of its own, and so
+        # lacks the message. If it knows no incarnation, as long after an eviction, compare the message counts.
         return bool(has.runs) or counter > has.count
 
     @override
@@ -143,8 +144,8 @@ class TCBDeparture(Departure):
     async def finish(self) -> None:
         """Leave the group if closing is permanent, and wait until the other members have this member's messages."""
         host = self._host
-        # Send the deferred phantom now, since while this member is down, the others cannot free messages that it has
-        # not acknowledged.
+        # Send the deferred acknowledgement (phantom) now, since while this member is down, the others cannot free
+        # messages that it has not acknowledged.
         host.deferral.send_now()
         host.deferral.interrupt()
         if host.membership.is_evicted or not self.leaves or not host.membership.lifecycle.entered:

@@ -47,7 +47,7 @@ _DRAIN_S: Final = 0.5
 
 
 class _Return(NamedTuple):
-    """The counters at the moment when a member whose messages go to the backlog became reachable again."""
+    """The counters at the moment when an unreachable member, whose messages were buffered, became reachable again."""
 
     sent: int
     """How many messages this member had sent when the peer became reachable again."""
@@ -84,7 +84,7 @@ class TCBFlow(DurableFlow):
 
     @property
     def backlog_limit(self) -> int:
-        """The bound of the backlog, in bytes."""
+        """The most bytes of messages to buffer for unreachable or lagging members."""
         return BUS_BACKLOG_BYTES if self._reachability.needs_no_majority else self.given_limit
 
     @property
@@ -195,7 +195,7 @@ class TCBFlow(DurableFlow):
         return ", ".join(f"{name}{self._absence(name)}" for name in sorted(names))
 
     def _is_present(self, name: ProcessId) -> bool:
-        """Return whether a member is reachable, and has been confirmed back since it was switched to the backlog."""
+        """Return whether a member is reachable. If slow members block senders, a poll must also have seen it return."""
         is_still_away = self._waits_for_the_slow and name in self._parked_at.keys() - self._returned
         return self._last_heard.is_heard(name) and not is_still_away
 
@@ -215,8 +215,8 @@ class TCBFlow(DurableFlow):
 
     def _may_park(self, name: ProcessId) -> bool:
         mesh = self._mesh
-        # Keep waiting for an initial member that has not started, if the only copy of the messages would end with this
-        # process.
+        # Keep blocking on an initial member that has not started, if no other member is connected and the buffered
+        # messages would be lost when this process ends.
         alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
         is_awaited_founder = (
             alone and not mesh.book.incarnation(name) and not self._host.settings.policy.skips_unreachable
@@ -282,7 +282,7 @@ class TCBFlow(DurableFlow):
     @override
     def obstacle(self) -> str:
         host = self._host
-        # Report the member's own disk first, since no other remedy helps before the disk works.
+        # Report an unwritable journal before any other obstacle, since no other remedy helps until the disk works.
         if host.storage.unwritable:
             return host.storage.unwritable
         if host.pages.trouble:

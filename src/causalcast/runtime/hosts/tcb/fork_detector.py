@@ -116,7 +116,7 @@ class ForkDetector:
         poll_soon: Callable[[], None],
         offer_line: Callable[[Address], None],
     ) -> None:
-        """The callbacks give access to the host. `phantom_wait_s` returns how long a peer may delay its phantom."""
+        """The callbacks give access to the host. `phantom_wait_s` returns how long a peer may delay acknowledging."""
         self._phantom_wait_s = phantom_wait_s
         self._poll_soon = poll_soon
         self._offer_line = offer_line
@@ -143,7 +143,7 @@ class ForkDetector:
         self._expected_by: dict[Address, ProcessId] = {}
         """For each address, the unknown member there that has answered that this process is in its group."""
         self._unknown_at: dict[Address, tuple[float, float]] = {}
-        """For each address whose member does not know this member: since when, and when to introduce it next."""
+        """For each address of a peer that lacks this member's join: since when, and when to tell the peer again."""
         self._replaced_since: dict[ProcessId, float] = {}
         """For each silent member that blocks an eviction, when a new process with its name was first seen."""
         self._at_seeds: dict[Address, ProcessId] = {}
@@ -178,7 +178,7 @@ class ForkDetector:
 
     @property
     def has_work(self) -> bool:
-        """Whether `tick` has an address to query again, or must time a stall of stability."""
+        """Whether the next periodic tick must query an address again, or time how long no message has become stable."""
         stands_still = (
             self._standstill is not None and time.monotonic() - self._moved > self._phantom_wait_s() + RECHECK_S
         )
@@ -463,7 +463,7 @@ class ForkDetector:
         return {}
 
     def _summary(self, reader: ProcessId, incarnation: int, also: Iterable[str] = ()) -> HistorySummary:
-        """Return this member's history for the peer `reader`, marked if that `incarnation` counts as evicted here."""
+        """Summarize this member's history for the peer `reader`, noting if that peer's `incarnation` is evicted."""
         summary = self._host.protocol.summary(reader, also)
         columns = summary.columns
         decided = {name: count for name, count in self._decided().items() if name in columns}
@@ -544,8 +544,8 @@ class ForkDetector:
             return f"{join[0]} was evicted before the group knew that it had admitted {join[1]}"
         is_trusted = name not in self._former_members() and not host.protocol.is_evicting(name)
         if answer.excluded and is_trusted:
-            # An initial member that nobody has confirmed may have reused the message numbers of an earlier holder of
-            # its name.
+            # Trust the answer only if it is about this very process. An initial member that no peer has confirmed may
+            # have reused the message numbers of an earlier process with its name.
             vouched = bool(host.protocol.contact) or not self._mesh.listed
             same = answer.holder == self._mesh.me.incarnation if answer.holder else vouched
             if same:

@@ -43,7 +43,7 @@ class Round(msgspec.Struct, frozen=True):
     """A request, by a member that is copying a topic, for the rows that have changed since the last round."""
 
     needed: dict[str, int] | None = None
-    """Set in the last round, when the topic is paused: the dots that the source's consistent cut must cover."""
+    """Set in the last round of a topic's copy: for each origin, how many messages the copied rows must reflect."""
 
 
 ASKED_AT_ONCE: Final = 128
@@ -118,11 +118,11 @@ class Holding:
 
     @property
     def held(self) -> Collection[str]:
-        """The topics whose rows this member stores, as of the last event that the application has consumed."""
+        """The topics whose state this member stores, as of the last event that the application has consumed."""
         return self.multicast.held
 
     def holdings(self) -> dict[str, tuple[ProcessId, ...]]:
-        """Return the holders of each topic that is or was held."""
+        """Return, for each topic that is or was stored anywhere, the members that store its state (its holders)."""
         holders = self.multicast.holders
         return {topic: tuple(holders.of(topic)) for topic in holders.roles if topic}
 
@@ -139,7 +139,7 @@ class Holding:
             self._take_back(topic)
 
     def _take_back(self, topic: str) -> None:
-        """Undo a `hold` or `drop` of `topic` that is half done, and delete rows that no holder owns."""
+        """Undo a half-finished `hold` or `drop` of `topic`, and delete its rows if this member does not store it."""
         role = self.multicast.holders.role(topic)
         if role in (COMING, GOING) and self._host.membership.is_member:
             self._host.perform(HoldingStep("drop" if role == COMING else "stay", topic))
@@ -319,7 +319,7 @@ class Holding:
             raise LinkError("it has gone, or holds the topic no longer")
 
     async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
-        """Pause the topic, fetch its last changes with their causal cut, and return whether the copy is complete."""
+        """Pause the topic, fetch its last changes and their version vector, and return whether the copy is complete."""
         host = self._host
         multicast = self.multicast
         check()
@@ -374,7 +374,7 @@ class Holding:
     # ------------------------------------------------------------------ the giver
 
     async def serve(self, rpc: Rpc, topic: str) -> None:
-        """Send the rows of `topic` and their causal cut to a new holder. The end of the RPC raises `LinkError`."""
+        """Send the rows of `topic` and their version vector to a member that copies it. Ends with `LinkError`."""
         host = self._host
         multicast = self.multicast
 
@@ -398,7 +398,7 @@ class Holding:
                     await rpc.write(cut)
 
     async def _cut(self, topic: str, needed: dict[str, int]) -> TopicCut | None:
-        """Return the causal cut of the topic's rows once it covers the dots `needed`, or `None` on a timeout."""
+        """Return the version vector of the topic's rows once it covers `needed`, or `None` on a timeout."""
         host = self._host
         multicast = self.multicast
         # Bound the wait, because two members that have paused could wait for each other, and a payload may be slow to

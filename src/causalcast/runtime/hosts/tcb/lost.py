@@ -31,9 +31,9 @@ from causalcast.runtime.hosts.tcb.fork_detector import HistoryComparison
 from causalcast.runtime.journal.lifecycle import RejoinState
 
 REFUTED: Final = -1
-"""The marker for a discarded message whose dot the group uses for another message.
+"""The marker for a discarded message whose id (origin and counter) the group uses for a different message.
 
-The run of such a message is stored as `REFUTED - run`.
+The number of the run in which such a message was sent is stored as `REFUTED - run`.
 """
 
 
@@ -57,8 +57,9 @@ def with_unconfirmed(
     else:
         mine = comparison.mine
         theirs = comparison.theirs
-        # Only a clone of a running process sends different messages within one run. Other origins are not suspected of
-        # that if this member's own journal, or a newer run, explains the fork.
+        # Decide whose messages may differ between the forked histories. Within one run, only a cloned process sends
+        # different messages under one id. Suspect no other origin of that if this member's own outdated journal, or a
+        # newer run of it, explains the fork.
         if not comparison.is_forked:
             uncertain = set()
         elif mine.behind or mine.newer:
@@ -109,7 +110,7 @@ def _listed(
 
 
 def _runs(rejoin_state: RejoinState) -> tuple[int, ...]:
-    """Return the sender's run for each unconfirmed message, or 0 if an earlier release has stored none."""
+    """Return, for each unconfirmed message, the number of its sender's run, or 0 if an old release stored none."""
     return rejoin_state.runs or (0,) * len(rejoin_state.unconfirmed)
 
 
@@ -157,7 +158,7 @@ def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
     """Return whether none of the evicted incarnation's unconfirmed messages can still reach the group."""
     if not rejoin_state.unconfirmed:
         return True
-    # Wait, because a multicast's payload may be about to be declared lost.
+    # Postpone the verdict on lost messages, because a multicast's payload may be about to be declared lost too.
     if protocol.multicast.may_be_stuck:
         return False
     return (

@@ -99,7 +99,7 @@ class TCBMembership(DurableMembership):
         return {**dict.fromkeys(host.protocol.gone, EVICTED), **ending_links, **host.mesh.gone}
 
     def decided(self) -> dict[ProcessId, int]:
-        """Return, by origin, the counter of the last message that the application's `decided_row` names."""
+        """Return, by origin, the counter of the last quorum-acknowledged message, from the store's `decided_row`."""
         host = self._host
         key = host.settings.store.decided_row
         row = None if key is None else State(host.table).get(key)
@@ -245,8 +245,9 @@ class TCBMembership(DurableMembership):
         """Tell the protocol that `peer` has shut down permanently, and so will send nothing more."""
         host = self._host
         host.grants.end()
-        # Keep the peer's original close code. A clone of an evicted member would read `LEAVING` as this member's
-        # graceful shutdown, and evict it.
+        # Remember the code with which this member meant to close the link, such as an eviction. If it later sent
+        # `LEAVING` instead, a clone of the evicted peer would take that for this member's graceful shutdown, and evict
+        # it.
         if peer in self.ending_links:
             host.mesh.gone[peer] = self.ending_links[peer][0]
         if not self.has_ended:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class TCBMulticast:
-    """The `Multicast` of a TCB member."""
+    """Sends and receives a TCB member's multicasts, which are messages whose payload only some members get."""
 
     def __init__(self, host: TCBHost) -> None:
         self._host = host

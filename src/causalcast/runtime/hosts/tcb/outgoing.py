@@ -27,7 +27,7 @@ _LENGTH_BYTES: Final = 5
 
 
 def read_span(body: bytes) -> MessageSpan:
-    """Decode the batch of messages in a span frame. Raises `ProtocolViolationError`, or one of `UNDECODABLE`."""
+    """Decode a frame that carries a batch of messages. Raises `ProtocolViolationError`, or one of `UNDECODABLE`."""
     span = _decode(body[CONTENT_START:])
     if len(span.payloads) != frames_in(body):
         raise ProtocolViolationError(f"a span of {len(span.payloads)} messages cannot use {frames_in(body)} numbers")
@@ -100,7 +100,10 @@ class OutgoingSpan:
         return True
 
     def _begin(self, last: DottedMessage) -> bool:
-        """Begin a batch after `last` and return true, if all destinations have buffer space and one is connected."""
+        """Begin a batch after the message `last`, if all its links have buffer space and one is connected.
+
+        Return whether the batch has begun.
+        """
         self._links = []
         for name in self._destinations:
             link = self._members.get(name)
@@ -108,7 +111,7 @@ class OutgoingSpan:
                 return False
             self._links.append(link)
         if not any(link.connected for link in self._links):
-            # Without a connection no write would follow, and so nothing would call `push`.
+            # Begin no batch, since only a socket write ends a batch, and no write follows without a connection.
             return False
         self._base = last.digest
         self._room = SPAN_BYTES - len(last.topic.encode())

@@ -83,7 +83,7 @@ class HostRecovery:
             protocol.begin_run(entry.time_ns)
             protocol.delay_joiners(on=host.membership.lifecycle.entered)
             if not host.membership.lifecycle.entered:
-                # A member that has not finished joining has no trace yet, so return no step.
+                # A member that has not finished joining has no trace yet, so the replayed input adds nothing to one.
                 return None
         return repeat_plainly(entry)
 

@@ -55,7 +55,7 @@ class HostSnapshots:
         recorder.check_disk()
 
     def _rests_on_unsaved_rows(self, journal: Journal) -> bool:
-        """Return whether writing has paused while many rows wait in memory, where only a snapshot frees them."""
+        """Return whether the journal is idle while many changed rows use memory that only a snapshot would free."""
         host = self._host
         before = self._logged
         self._logged = journal.logged

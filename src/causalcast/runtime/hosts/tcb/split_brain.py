@@ -102,7 +102,10 @@ class SplitBrainResolver:
         self._at_seeds = ForeignAddresses()
         """The seeds at which a second group answers that is not yet known to belong to this deployment."""
         self._seed_holders: dict[Address, _SeedHolder] = {}
-        """The second group's member at each seed. After losing a split brain, it stays until a member answers there."""
+        """For each seed address, the member of a second group that last answered there.
+
+        The entry outlasts that group's loss of the split brain, until a member answers at the address again.
+        """
         self._duplicate_met_at = -math.inf
         """When this member last refused to join another group because one name was running in both groups."""
         self._awaited_group = ("", 0.0, 0.0)
@@ -155,7 +158,7 @@ class SplitBrainResolver:
         return GroupStanding(mesh.me.roster, may_give_way, heard, self._join_list, bus_rank=bus_rank)
 
     def standing_for(self, seed: Address) -> GroupStanding:
-        """Return the summary of this group to send to `seed`, naming any group there known to be of this deployment."""
+        """Return this group's summary for `seed`, naming the group at that address if it is of this deployment."""
         standing = self.standing()
         holder = self._seed_holders.get(seed)
         if holder is None or holder.group_id not in self._related:
@@ -289,8 +292,8 @@ class SplitBrainResolver:
         # bootstrap a group once more.
         if loses_split_brain(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
             why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
-            # A member that bootstrapped alone is forced, as by `resync`, so that its next start with its journal copies
-            # the other group's state.
+            # If this member bootstrapped its group alone, force the move as an operator's `resync` would, so that its
+            # next start with its journal copies the other group's state.
             await self._yield_to(address, answer, why, forced=own.is_lone_founder)
 
     async def join_loser(self, address: Address, answer: PeerAnswer) -> bool:

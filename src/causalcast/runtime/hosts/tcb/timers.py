@@ -1,4 +1,4 @@
-"""TCB's timers let the timer for phantoms wait for a heartbeat while no member uses stability, see `deferral`.
+"""TCB's timers let acknowledgements (phantoms) wait for a heartbeat while no member uses stability, see `deferral`.
 
 Any other timer shows that the protocol waits for a peer, so setting one also wakes the failure detector.
 """
@@ -31,7 +31,7 @@ class TCBTimers(Timers):
             host.reachability.poll_soon()
 
     def set_phantom_timer(self, delay_ns: int) -> None:
-        """Set the timer for phantoms without deferring it."""
+        """Start the timer for the next acknowledgement (phantom), without deferring it to a heartbeat."""
         host = self._host
         if host.settings.ack_delay:
             delay_ns = round(delay_ns * host.settings.phantom_slowdown(len(host.links) + 1))

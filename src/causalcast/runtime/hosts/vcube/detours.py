@@ -1,8 +1,8 @@
 """A bus on VCube-PS stops waiting for a member whose connection has been gone for a second, as after a kill.
 
-Only the waves take the detour. The member is not suspected until the failure detector times out. Until then its frames
-stay queued, a full link blocks the senders, a close waits for it, and nobody can take over its name. So a member behind
-a proxy that restarts loses nothing, and the detour only costs copies.
+Only publications take the detour. The member is not suspected until the failure detector times out. Until then its
+frames stay queued, a full link blocks the senders, a close waits for it, and nobody can take over its name. So a member
+behind a proxy that restarts loses nothing, and the detour only costs copies.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Detours:
-    """Tracks the disconnected members that this process's waves route around. Each member has at most one timer."""
+    """Tracks the disconnected members that this process routes publications around, with at most one timer each."""
 
     def __init__(self, host: VCubeHost) -> None:
         self._host = host
@@ -51,7 +51,7 @@ class Detours:
     def met(self, peer: ProcessId) -> None:
         """Stop routing around `peer`, which has connected.
 
-        If it was suspected, the failure detector does so instead.
+        If the peer was suspected, the failure detector ends the detour instead.
         """
         was_bypassed = peer in self.bypassed
         self.forget(peer)

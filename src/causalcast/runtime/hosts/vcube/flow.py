@@ -31,7 +31,8 @@ class VCubeFlow(FixedFlow):
 
     @override
     def has_room_in(self, topic: str) -> bool:
-        # A topic whose subscriber is slow may have used up the budget. Each other topic can still go on.
+        # One topic with a slow subscriber may have filled the shared send queue, so any topic with a short queue may
+        # still send.
         return self.has_room() or (
             super().has_room() and self._host.pubsub.table.has_short_queue(topic, SHORT_QUEUE_BYTES)
         )

@@ -28,7 +28,7 @@ class Gossip:
         self._heard: dict[tuple[ProcessId, Holder], None] = {}
         """The gossip that has been received but not yet acted on."""
         self._told: dict[ProcessId, dict[ProcessId, Holder]] = {}
-        """The holders of names that each peer has been sent on its current connection."""
+        """For each peer, the names' incarnations that it has already been told on its current connection."""
         self._is_review_due = False
 
     @property
@@ -82,7 +82,7 @@ class Gossip:
         return [peer for peer in host.liveness.listeners if peer in host.cube.neighbours]
 
     def _act_on(self, peer: ProcessId, holder: Holder) -> bool:
-        """Follow gossip about `peer`. Returns false if that must wait for the last frames of a member that leaves."""
+        """Apply gossip about `peer`. Return false if that must wait, because its last frames are still to arrive."""
         host = self._host
         link = host.mesh.link(peer)
         if holder.epoch > link.epoch:

@@ -60,7 +60,8 @@ class VCubeLiveness(FixedLiveness):
     @override
     def announce_suspicions(self, unstarted: Collection[ProcessId] = ()) -> MembershipChanged | None:
         host = self._host
-        # A successor's first event is its own join.
+        # Announce nothing yet if this process may replace an earlier member of its name, since its own join must be its
+        # first event.
         is_entering = host.membership.claim is not None or host.pubsub.is_joining
         return None if is_entering or host.membership.is_evicted else super().announce_suspicions(unstarted)
 
@@ -114,8 +115,8 @@ class VCubeLiveness(FixedLiveness):
         self.detector.silent.pop(peer, None)
         self._host.detours.forget(peer)
         self._unstarted.discard(peer)
-        # An ended incarnation is never announced as back. Its entry would keep its successor watched even without a
-        # connection.
+        # An ended incarnation is never announced as reachable again. If it stayed listed as silent, the next
+        # incarnation of its name would be watched even without a connection.
         self.peers.announced.discard(self._host.membership.identity_of(peer))
 
     @override

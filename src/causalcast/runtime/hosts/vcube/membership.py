@@ -64,7 +64,9 @@ class VCubeMembership(FixedMembership):
         links = host.links.values()
         has_met_nobody = host.pubsub.founders in (b"", host.succession.own_entry.encode())
         if host.pubsub.table.is_blank and has_met_nobody and not any(link.incarnation for link in links):
-            host.succession.store_founders()  # an empty table, since the process may now turn out to be a successor
+            # Store an empty table of initial members, since this process may turn out to replace an earlier member of
+            # its name.
+            host.succession.store_founders()
             self.claim = Claim()
         host.succession.close_names()
         host.liveness.detector.silent.update(
@@ -73,7 +75,10 @@ class VCubeMembership(FixedMembership):
         self.is_running = True
 
     async def enter(self) -> None:
-        """Claim the name if that is needed, and wait for the end of a successor's join. Raises `JoinError`."""
+        """Claim this member's name if needed. If the name was used before, wait until the join is complete.
+
+        Raises `JoinError`.
+        """
         host = self._host
         if (claim := self.claim) is not None:
             await self._claim_name(claim)
@@ -117,20 +122,20 @@ class VCubeMembership(FixedMembership):
         host.succession.complete_founders()
 
     async def _join_without(self, absent: Collection[ProcessId]) -> None:
-        """Suspect the members that a successor's claim has not reached, so that its join does not wait for them."""
+        """Suspect the members that did not answer this process's claim to its name, so that its join skips them."""
         host = self._host
         deadline = host.loop.time() + SUSPECT_S
         while absent and host.pubsub.is_joining and not self.is_evicted and host.loop.time() < deadline:
             for peer in absent:
-                # Suspect the peer repeatedly, since gossip about its successor makes it trusted again, even if that
-                # successor is the process that has died.
+                # Suspect the peer repeatedly, since gossip about a newer incarnation makes the peer trusted again, even
+                # if that incarnation is the process that has died.
                 if not (host.links[peer].connected or host.links[peer].departed):
                     host.mesh.expect_nothing(peer)
                     host.liveness.detector.suspect(peer)
             await host.until(lambda: not host.pubsub.is_joining, _ASK_AGAIN_S / 2)
 
     def known_peers(self) -> set[ProcessId]:
-        """Return the other members, without unused spare names. Before any peer is met, all names are returned."""
+        """Return the other members, omitting names that no process has used. Before any peer connects, return all."""
         links = self._host.links.values()
         met = [link for link in links if link.incarnation]
         return {link.peer for link in met or links if not link.fate}
@@ -194,7 +199,7 @@ class VCubeMembership(FixedMembership):
         """Reassign the link for `peer` to a new incarnation, which is trusted until it is found silent."""
         host = self._host
         if host.links[peer].incarnation and not host.links[peer].epoch:
-            # Store the incarnation of the name's first holder now, since the link is about to forget it.
+            # Store the incarnation of the first process with this name now, since the link is about to forget it.
             host.succession.complete_founders()
             host.succession.store_founders()
         host.mesh.disconnect(peer, LinkError(f"{host.name} knows another incarnation of {peer}", OUTDATED))
@@ -229,7 +234,7 @@ class VCubeMembership(FixedMembership):
             host.inbox.queue.append(event)
 
     def lapse(self, peer: ProcessId, fate: Literal["", "left", "evicted"]) -> None:
-        """Act on the input `Lapsed`: drop the frames for `peer`, and with a `fate` end its incarnation."""
+        """Drop the queued frames for `peer` and suspect it. If `fate` is "left" or "evicted", end its incarnation."""
         host = self._host
         host.links[peer].depart()
         host.process.suspect(peer)
@@ -253,9 +258,9 @@ class VCubeMembership(FixedMembership):
         if was_used or cast("StackProcess", host.process).rules < (0, 7):
             host.send((peer,), FramesLost())
         host.pubsub.repairer.lapsed(slot, epoch=epoch, is_replaced=is_successor)
-        # Clear the spare flag only now, so that the first holder of a spare name causes no repair.
+        # Mark the name as used only now, so that the first process to use a name triggers no repair of lost frames.
         host.succession.set_spares(host.pubsub.spares.members & ~(1 << slot))
 
     def stop(self) -> None:
-        """Note that the host closes, so that no part begins anything new."""
+        """Note that the host is closing, so that its components start no new work."""
         self.is_running = False

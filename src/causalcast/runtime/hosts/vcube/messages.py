@@ -18,7 +18,7 @@ class Holder(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Holders(WireMessage, frozen=True, array_like=True, gc=False, tag=194):
     """Gossip about which incarnation holds each name.
 
-    The larger epoch wins, and within an epoch a leave or eviction.
+    The report with the larger epoch wins. Within one epoch, the report of a leave or eviction wins.
     """
 
     by_name: dict[str, Holder]

@@ -23,11 +23,11 @@ _SLOW_SHARE: Final = 1 / 4
 _WEIGHT: Final = 1 / 16
 """The weight of a new sample in the moving average of a link's congestion, once there are enough samples."""
 _PROBED_SUBSCRIBERS: Final = 64
-"""The most subscribers behind one child to probe, each over a connection of its own."""
+"""The most subscribers to probe in the subtree of one child of the publisher, each over its own connection."""
 
 
 class SlowSubscribers:
-    """Samples the links to the members that delay this publisher's waves, to find out which of them are slow."""
+    """Samples the links to the members that delay this publisher's messages, to find out which of them are slow."""
 
     def __init__(self) -> None:
         self._shares: dict[ProcessId, tuple[float, int, float]] = {}
@@ -66,7 +66,7 @@ class SlowSubscribers:
                 self._sample_link(peer, mesh, now)
 
     def _slow_of(self, child: ProcessId, behind: list[ProcessId]) -> list[ProcessId]:
-        """Return the slow members among `child` and the subscribers `behind` it. Without evidence, blame the child."""
+        """Return the slow members among `child` and the subscribers in its subtree. Without evidence, blame `child`."""
         if child not in self._shares or self._is_slow(child):
             return [child]
         return (behind if len(behind) == 1 else [*filter(self._is_slow, behind)]) or [child]
@@ -86,7 +86,7 @@ class SlowSubscribers:
 
 
 def _queues(pubsub: VCubePS) -> Iterator[tuple[str, range, Iterable[ProcessId]]]:
-    """Yield each topic with unacknowledged own publications, their numbers, and the children that are awaited."""
+    """Yield each topic with unacknowledged own publications, their numbers, and the tree children yet to reply."""
     in_flight = pubsub.in_flight()
     for topic, children in pubsub.awaited().items():
         if parts := [each for each in (in_flight.get(topic), pubsub.inventory.queued(topic)) if each]:

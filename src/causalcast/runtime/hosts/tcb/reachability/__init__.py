@@ -49,7 +49,7 @@ class Reachability:
         """
         self._host = host
         self.last_heard = LastHeard(host.mesh)
-        """When each peer was last heard, directly or through a relay or the collector."""
+        """When each peer was last heard, directly or through a member that relays its messages or heartbeats."""
         self._relays = Relays(host, self.last_heard, takes_messages, next_relayed)
         self._collector = Collector(host, self.last_heard, next_relayed, defers)
         self._subscription = Subscription(
@@ -169,7 +169,7 @@ class Reachability:
         self._detector.poll_soon()
 
     def tick(self) -> None:
-        """Start any needed relays around bad links, and choose the member that collects phantoms and heartbeats."""
+        """Start any needed relays around bad links, and choose the member that relays everyone's heartbeats."""
         self._relays.tick(self.unheard)
         self._subscription.tick()
 

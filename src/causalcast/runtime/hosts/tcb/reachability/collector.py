@@ -1,4 +1,4 @@
-"""In a large group one member, the *collector*, relays the phantoms and the liveness of all members.
+"""In a large group one member, the *collector*, relays the acknowledgements (phantoms) and liveness of all members.
 
 Idle links then *rest*: they carry neither phantoms nor heartbeats.
 
@@ -42,7 +42,10 @@ if TYPE_CHECKING:
 
 
 class Collector:
-    """Relays all members' phantoms and liveness to subscribers. A report costs O(members), and none is sent unasked."""
+    """Relays all members' heartbeats and acknowledgements (phantoms) to the members that subscribe to its reports.
+
+    A report costs O(members), and none is sent unasked.
+    """
 
     def __init__(
         self,
@@ -51,10 +54,10 @@ class Collector:
         next_relayed: Callable[[RelayCursor], bytes],
         defers: Callable[[], bool],
     ) -> None:
-        """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
+        """`defers` tells whether acknowledgements (phantoms) currently wait for heartbeats, see `deferral`."""
         self._defers = defers
         self._gathered = 0
-        """How many phantoms have arrived since the collector's last report to its subscribers."""
+        """How many acknowledgements (phantoms) have arrived since this member last relayed any to its subscribers."""
         self._last_heard = last_heard
         self._next_relayed = next_relayed
         self._host = host
@@ -62,13 +65,13 @@ class Collector:
         self._loop = asyncio.get_running_loop()
         self._subscribers: dict[Rpc, None] = {}
         self._cursor: RelayCursor | None = None
-        """The position up to which phantoms were relayed to all subscribers, or `None` without subscribers."""
+        """The position up to which acknowledgements were relayed to all subscribers, or `None` without subscribers."""
         self._next_part: asyncio.TimerHandle | None = None
         self._next_part_at = 0.0
         self._is_gathering = False
 
     async def serve(self, rpc: Rpc) -> None:
-        """Send reports of phantoms and liveness to a subscriber until its RPC ends, which raises `LinkError`."""
+        """Relay all members' heartbeats and acknowledgements to a subscriber until its RPC ends with `LinkError`."""
         host = self._host
         if not self._may_serve(rpc):
             raise LinkError(f"{host.name} collects nothing for {rpc.peer} now")
@@ -99,7 +102,7 @@ class Collector:
             self._next_part.cancel()
 
     def _gather(self) -> None:
-        """Schedule a report that relays a new phantom soon, together with any that arrive meanwhile.
+        """Schedule a report that relays a new acknowledgement (phantom) soon, with any that arrive meanwhile.
 
         Deferred phantoms wait for the next periodic report. More than one for each member indicates load, and then they
         are relayed soon too.
@@ -109,7 +112,7 @@ class Collector:
         if not self._is_gathering and (self._gathered > members or not self._defers()):
             self._is_gathering = True
             gathering_s = gathering_ns(members) / 1e9 * self._host.settings.phantom_slowdown(members)
-            # A report also serves as the heartbeat, so never postpone the next one.
+            # Never postpone the next report to the subscribers, since it also serves as the members' heartbeat.
             self._send_in(min(gathering_s, self._next_part_at - self._loop.time()))
 
     def _send_in(self, seconds: float) -> None:
@@ -129,21 +132,23 @@ class Collector:
         part = self._part(self._cursor)
         for rpc in list(self._subscribers):
             if self._may_serve(rpc):
-                # Wait for the disk sync, since the report may contain this member's own phantom.
+                # Send the report only after the disk sync, since it may contain this member's own acknowledgement
+                # (phantom).
                 rpc.send(part)
             else:
                 self._mesh.end_rpc(rpc)
 
     def _part(self, cursor: RelayCursor) -> RelayPart:
         host = self._host
-        # Omit members that send this member no phantoms, since there is nothing of theirs to relay.
+        # Omit the members that send no acknowledgements (phantoms) to this member, since it has nothing of theirs to
+        # relay.
         sparing = host.protocol.sparing
         heard = self._last_heard.for_subscribers(name for name in host.protocol.present() if name not in sparing)
         return RelayPart(self._next_relayed(cursor), {host.name: 0.0, **heard}, self._loop.time())
 
 
 class Subscription:
-    """A member's subscription to the collector, which relays the phantoms and liveness of all members.
+    """A member's subscription to the collector, which relays all acknowledgements (phantoms) and heartbeats.
 
     Invariant: this member has suspended phantoms and heartbeats only from members that a collector has listed within
     `ABSENT_S`.
@@ -158,7 +163,7 @@ class Subscription:
         *,
         is_patient: bool,
     ) -> None:
-        """`defers` tells whether phantoms wait for heartbeats, see `deferral`."""
+        """`defers` tells whether acknowledgements (phantoms) currently wait for heartbeats, see `deferral`."""
         self._defers = defers
         self._poll_soon = poll_soon
         self._is_patient = is_patient
@@ -167,23 +172,23 @@ class Subscription:
         self._mesh = host.mesh
         self._loop = asyncio.get_running_loop()
         self._collector: ProcessId = ""
-        """The member that relays phantoms and liveness to this member, or this member if it has the smallest name."""
+        """The member that relays all heartbeats and acknowledgements. It is this member if its name is the smallest."""
         self._following: asyncio.Task[None] | None = None
         self._last_part = -ABSENT_S
         self._sent: dict[ProcessId, int] = {}
-        """For each link with suspended heartbeats, its next sequence number when the collector last reported."""
+        """For each link with suspended heartbeats, its next sequence number when relayed heartbeats last arrived."""
         self._failed_at: dict[ProcessId, float] = {}
         self._paused_until = 0.0
 
     @property
     def covers_all(self) -> bool:
-        """Whether the collector replaces the heartbeats of all links, or this member is a fully connected collector."""
+        """Whether relayed heartbeats replace those of all links, or this member relays them and has all links up."""
         if self._collector == self._host.name:
             return all(link.connected for link in self._mesh.links.values())
         return len(self._sent) == len(self._mesh.links) > 0
 
     def tick(self) -> None:
-        """Subscribe to the best collector, and resume heartbeats that no collector replaces. It costs O(members)."""
+        """Subscribe to the best relay of heartbeats, and resume the heartbeats that it does not cover. O(members)."""
         now = self._loop.time()
         if now - self._last_part >= ABSENT_S:
             self._rest_only({})
@@ -197,7 +202,7 @@ class Subscription:
             self._following = self._mesh.spawn(self._follow(collector)) if is_other else None
 
     def _choose(self, now: float) -> ProcessId:
-        """Return the member that should relay all phantoms and liveness, or empty if no collector is to be used."""
+        """Return the member that should relay all heartbeats and acknowledgements, or empty if none should."""
         host = self._host
         links = self._mesh.links
         if len(links) + 1 < COLLECTED_MEMBERS or not self._is_patient or now < self._paused_until:
@@ -269,11 +274,15 @@ class Subscription:
                 del resting[name]
         self._rest_only(resting)
         if (not part.batch or self._defers()) and self.covers_all:
-            # Limit the rate of ticks, because under load reports with phantoms arrive more often than heartbeats.
+            # Limit the rate of the periodic work, because under load the reports that relay acknowledgements arrive
+            # more often than heartbeats.
             mesh.share_tick(least_s=HEARTBEAT_S / 2 if part.batch else 0.0)
 
     def _rest_only(self, sent: dict[ProcessId, int]) -> None:
-        """Ask exactly the members in `sent` to stop sending phantoms and heartbeats. The values are as in `_sent`."""
+        """Ask exactly the members in `sent` to stop sending acknowledgements and heartbeats directly.
+
+        `sent` maps each member to the next sequence number of its link.
+        """
         host = self._host
         self._sent = sent
         if sent.keys() != host.protocol.sparing and host.membership.is_member:

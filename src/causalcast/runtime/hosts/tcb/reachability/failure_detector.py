@@ -243,11 +243,13 @@ class FailureDetector:
         is_stalled = len(protocol.present()) - len(protocol.active_members()) >= BUS_OPEN_EVICTIONS
         is_full = is_stalled or len(protocol.gone) >= BUS_FORMER_MEMBERS or self._is_out_of_room()
         grace_s = self._settings.grace_period
-        # Stalled evictions end only if the last dead member is evicted before the next one dies.
+        # While too many evictions are pending, use the shorter timeout `ABSENT_S`. They complete only if the last dead
+        # member is evicted before the next one dies.
         absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
         silence = {name: self._silence[name] + self._inherited.get(name, 0.0) for name in {*self.silent, *absent}}
-        # Restart the wait when a member returns, since it may have been connected to the silent members until now. It
-        # would adopt their eviction, and carry it to a majority that still counts the returned member.
+        # Restart the wait before evictions whenever a member reconnects, since it may have been connected to the silent
+        # members until now. It would adopt their eviction, and carry it to a majority in which it still counts as a
+        # member.
         waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
         expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
         for name in members_to_evict(waited, expected, is_full=is_full, grace_s=grace_s):

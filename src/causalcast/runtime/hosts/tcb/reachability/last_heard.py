@@ -29,12 +29,12 @@ class LastHeard:
         self._by_relay: dict[ProcessId, float] = {}
         """For each peer whose messages are relayed, when a relaying member last heard from it."""
         self._by_collector: dict[ProcessId, float] = {}
-        """For each peer whose heartbeats are suspended or have just resumed, when a collector last heard from it."""
+        """For each peer whose heartbeats are or were just suspended, when the member relaying them last heard it."""
 
     # ------------------------------------------------------------------ by any way
 
     def silence_s(self, name: ProcessId) -> float:
-        """Return for how long neither this member, nor a relay, nor the collector has heard `name`."""
+        """Return the seconds since `name` was last heard, directly or by a member that relays for it."""
         return self.survey((name,))[0][name]
 
     def survey(self, names: Iterable[ProcessId]) -> tuple[dict[ProcessId, float], set[ProcessId]]:
@@ -51,8 +51,8 @@ class LastHeard:
                 heard = connection.heard
                 if now - heard >= ABSENT_S:
                     unheard.add(name)
-                # Ignore the renewals of `heard` that the collector caused, since the collector's own time is more
-                # exact.
+                # Relayed heartbeats also renew `heard`, but only approximately. Use the time of the link's last bytes
+                # instead, since the relayed time below is more exact.
                 if name in self._by_collector and connection.reading:
                     heard = connection.spoke
             silence[name] = now - max(heard, self._by_relay.get(name, 0.0), self._by_collector.get(name, 0.0))
@@ -108,14 +108,14 @@ class LastHeard:
         self._by_relay.pop(name, None)
 
     def note_collected(self, quiet_s: Mapping[ProcessId, float], names: Iterable[ProcessId]) -> None:
-        """Record when the collector last heard from each of `names`, given as seconds ago in `quiet_s`."""
+        """Record when the member that relays heartbeats last heard each of `names`, in seconds ago in `quiet_s`."""
         now = self._now()
         for name in names:
             seconds = quiet_s[name]
             self._by_collector[name] = now - seconds if seconds > 0 else now
 
     def forget_collected(self, *, resting: Collection[ProcessId]) -> None:
-        """Forget the collector's times for peers not in `resting`, once their links are down or have newer times."""
+        """Forget the relayed heartbeat times of peers not in `resting`, once their links are down or more recent."""
         for name in self._by_collector.keys() - resting:
             connection = self._mesh.connection(name)
             if connection is None or connection.spoke >= self._by_collector[name]:

@@ -1,4 +1,6 @@
-"""While the link from a member is down or far behind, a third member relays its messages, phantoms and liveness.
+"""While the link from a member is down or far behind, a third member relays its messages and its liveness.
+
+The messages include its payload-free acknowledgements (phantoms).
 
 The member that lacks them asks: it opens an RPC to the nearest other member, the *supplier*, which then sends what it
 delivers of that *origin* as soon as it has it. So one bad link delays nobody else, stability advances, and nobody votes
@@ -70,7 +72,7 @@ class RelayPart(msgspec.Struct, array_like=True, gc=False):
     """One message of a relay's stream, with relayed messages and liveness. It is a reply to `OpenRelay`."""
 
     batch: bytes
-    """An encoded `RelayedBatch` of messages and phantoms, or empty if there is nothing new to relay."""
+    """The relayed messages and acknowledgements, as an encoded `RelayedBatch`, or empty if there is nothing new."""
     quiet_s: dict[str, float]
     """For each origin that the relaying member reaches, the seconds since it last heard from that origin."""
     clock: float
@@ -130,7 +132,7 @@ class Relays:
         self._down: dict[ProcessId, float] = {}
         """The members whose link was down at the last tick, and since when."""
         self._awaited: dict[str, tuple[int, float]] = {}
-        """For each origin's column, the missing dot that other dots or phantoms wait for, and since when."""
+        """For each sender, the counter of its missing message that received messages depend on, and since when."""
         self._resting_until: dict[ProcessId, float] = {}
         self._askers: dict[ProcessId, set[ProcessId]] = {}
         """For each origin that this member could not relay, the members that wait to be told when it can."""
@@ -138,7 +140,7 @@ class Relays:
 
     @property
     def has_work(self) -> bool:
-        """Whether a relay runs, or a member waits to be told that it could."""
+        """Whether a relay to this member is running, or a peer waits to learn when this member can relay an origin."""
         return bool(self._routes or self._askers)
 
     def supplier_of(self, origin: ProcessId) -> ProcessId:
@@ -196,7 +198,7 @@ class Relays:
                 return
 
     def _measure_lateness(self, now: float) -> dict[ProcessId, float]:
-        """Return, for each origin with a missing message, how long other dots or phantoms have waited for it."""
+        """Return, for each origin with a missing message, how long the messages that depend on it have waited."""
         protocol = self._host.protocol
         still_awaited = {column: mark for column, mark in self._awaited.items() if protocol.lacks(column, mark[0])}
         self._awaited = {column: still_awaited.get(column, (count, now)) for column, count in protocol.awaited_dots()}
@@ -258,7 +260,7 @@ class Relays:
             self._last_heard.forget_relayed(route.origin)
 
     async def _is_still_needed(self, route: _Route) -> bool:
-        """Wait until the origin's own link works, watch it for a moment, and return whether the relay is to go on."""
+        """Wait until the direct link to the origin works, watch it briefly, and return whether to keep the relay."""
         mesh = self._mesh
         origin = route.origin
 
@@ -283,7 +285,8 @@ class Relays:
         with suppress(TimeoutError):
             async with asyncio.timeout(2 * before.patience_s):
                 await mesh.drained(origin, with_replies=False)
-                # An origin that has switched this member to its backlog sends nothing until it is asked.
+                # An origin that has begun to buffer this member's messages in its backlog sends nothing until it is
+                # asked.
                 await poll_until(lambda: not self._host.protocol.fetches_from(origin), every_s=SLOW_POLL_S)
             return mesh.health(origin).is_silent
         is_much_faster = route.received - relayed_before > 2 * (
@@ -421,7 +424,8 @@ class Relays:
             addresses = {name: str(where) for name in quiet_s if (where := mesh.links[name].where)}
             changed = {name: address for name, address in addresses.items() if told.get(name) != address}
             told = addresses
-            # Do not wait for this member's disk sync, since each dot and phantom is already on its origin's disk.
+            # Do not wait for this member's disk sync, since each relayed message and acknowledgement is already on its
+            # origin's disk.
             rpc.send(RelayPart(batch, quiet_s, self._loop.time(), addresses=changed), early=True)
             await rpc.until(lambda: rpc.resend_bytes < STATE_WINDOW_BYTES)
             await asyncio.sleep(0)

@@ -50,8 +50,8 @@ class RepairPacing:
         await self._arrivals_of_awaited()
         while not await self._drain_a_supplier():
             await poll_until(self._may_have_a_supplier, every_s=SLOW_POLL_S)
-            # Drain again: the reconnected link brings its own backlog, and a relay over it may bring the missing
-            # messages.
+            # Wait for the queued data once more: the reconnected link has its own backlog, and a relay over that link
+            # may bring the missing messages.
             await self._drain_a_supplier()
             await self._arrivals_of_awaited()
         self._waiting = None
