@@ -58,7 +58,7 @@ def test_idle_sites_do_not_each_upload_the_backlog_of_an_ancestor(limits, entry,
     limits(locamu, SLOW_LINE_BYTES=600)
     once = BACKLOG if names is BELOW_THE_ROOT else 0
     assert uploaded(entry, names, ancestor, is_down=is_down, spares=True) <= once + 4 * 6
-    if not (is_down and (names, ancestor) == (BELOW_A_HUB, "r")):  # there the rule of patience is enough
+    if not (is_down and (names, ancestor) == (BELOW_A_HUB, "r")):  # there the rule *defer* is enough
         assert uploaded(entry, names, ancestor, is_down=is_down, spares=False) > 3 * BACKLOG
 
 

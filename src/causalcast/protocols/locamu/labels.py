@@ -30,7 +30,7 @@ def origin_and_topic(copy: Copy) -> tuple[str, str]:
 
 
 def carries_label(interest: str, label: str) -> bool:
-    """Return whether a node with the prefix `interest`, which may be empty, receives the broadcasts with `label`."""
+    """Return whether a node that wants the label prefix `interest` (perhaps empty) receives broadcasts with `label`."""
     return label.startswith(interest) or interest.startswith(label)
 
 

@@ -34,7 +34,8 @@ def owed_counts(tree: Neighbourhood) -> dict[Row, int]:
     """Return the streams whose last message a leaving node must still hand over, each with that message's number."""
     creditors = _staying_ancestors(tree)
     if tree.concurrent_leavers and not creditors:
-        # Leave out nodes that have never reported: like a sibling behind NAT, they may seem to lack everything forever.
+        # Ignore nodes that have never sent a progress report, such as a sibling behind NAT. They may seem to lack every
+        # message forever.
         links = tree.above.log.links
         creditors = [
             peer for peer, link in links.items() if link.told is not None and peer not in tree.concurrent_leavers
@@ -54,7 +55,7 @@ def able_to_take_over(tree: Neighbourhood, peers: Iterable[ProcessId]) -> list[P
 
 
 def is_handed_over(tree: Neighbourhood, confirmers: Collection[ProcessId]) -> bool:
-    """Return whether a leaving node has handed over all its messages, given that `confirmers` have its `Gone`."""
+    """Return whether a leaving node has handed over all its messages, given that `confirmers` have its leave notice."""
     owed = owed_counts(tree)
     heirs = able_to_take_over(tree, confirmers) if owed else []
     return all(any(tree.above.takes(heir, row) for heir in heirs) for row in owed)

@@ -15,9 +15,9 @@ Four rules of ours keep a backlog from harming anybody. They apply in a lean tre
 | Rule | What it says | Method |
 |---|---|---|
 | shed | Beyond `KEPT_BYTES` for absent nodes, a `Shed` replaces half of the largest rows | `_shed` |
-| patience | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
+| defer | A node that returns gets its backlog from the nearest node alone, while it makes progress | `returned` |
 | relay | An ancestor that lags gets other subtrees' messages from one node, not from each child | `_defer_backlog` |
-| vouch | For a node on another branch that was never reached, as behind NAT, their fork's word counts | `_voucher` |
+| vouch | For a node on another branch that was never reached, as behind NAT, a common ancestor confirms | `_voucher` |
 
 | Algorithm 1 | Here |
 |---|---|
@@ -57,24 +57,27 @@ if TYPE_CHECKING:
 
 REPORT_NS: Final = 1_000_000_000
 KEPT_BYTES: Final = 256 * 2**20
-"""The most bytes to keep for unreachable nodes. Beyond it, messages are dropped down to three quarters of it."""
+"""The most bytes of messages to buffer for unreachable nodes. Beyond it, the buffer is cut to three quarters of it."""
 COLLECT_BYTES: Final = 8 * 2**20
 """The bytes of new messages after which a node reports and collects garbage without waiting for its timer."""
 COLLECT_BYTES_PER_ROW: Final = 2**10
 """The bytes that each message stream adds to `COLLECT_BYTES`, because a garbage collection scans all streams."""
 SLOW_LINE_BYTES: Final = 32 * 2**10
-"""The bytes that a slow network link carries in one report interval. A smaller backlog may be sent over it twice."""
+"""The bytes that a slow network link carries in one report interval. A smaller backlog may be sent in duplicate."""
 DEFERRAL_TIMERS: Final = 8
-"""The report intervals without progress to wait for a nearer node, which may be dialling, to catch a peer up."""
+"""How many report intervals without progress a node waits for a closer node to send a lagging peer its backlog."""
 RELAY_TIMERS: Final = 60
-"""The report intervals for which a node serves a lagging ancestor itself, after no other node has caught it up."""
+"""For how many report intervals a node sends a lagging ancestor its backlog itself, after no other node has done so."""
 BYTES_PER_COPY: Final = 256
-"""The approximate memory that a kept message takes in addition to its payload."""
+"""The approximate memory that a buffered message takes in addition to its payload."""
 CACHED_LABELS: Final = 4096
 """The most labels for which a node caches the list of near nodes that receive them."""
 UNKNOWN: Final = (0, False)
 EVERYTHING: Final = 2**62
-"""A position beyond the end of every log. As `NearLink.served`, it avoids updating all links for each message."""
+"""A position beyond the end of every message log, which marks a link that has been sent all messages.
+
+As the value of `NearLink.served`, it avoids updating all links for each message.
+"""
 _PAYLOAD: Final = attrgetter("payload")
 
 
@@ -85,25 +88,28 @@ class NearLink(msgspec.Struct, array_like=True):
     """
 
     told: dict[Row, tuple[int, bool]] | None = None
-    """The near node's state of each stream; `None` before its first report, when it may keep and lack anything."""
+    """The peer's reported progress in each message stream; `None` before its first report, when nothing is known."""
     shown: dict[Row, tuple[int, bool]] | None = None
-    """This node's state of each stream, as the near node knows it; `None` before it was sent the first report."""
+    """This node's progress in each message stream, as last told to the peer; `None` before the first report to it."""
     served: int = 0
     """The near node has, or was sent, every message before this position of the log.
 
     The value may be `EVERYTHING` while each new message is sent to the node immediately.
     """
     deferral: int = 0
-    """The report intervals left in which a nearer node, and not this one, is to send the near node its backlog."""
+    """For how many more report intervals this node leaves it to a closer node to send the peer its backlog."""
     vouched: dict[Row, int] | None = None
-    """By stream, the number that the near node says all its own near nodes have; `None` until it was asked."""
+    """By message stream, the sequence number that all of the peer's neighbours have reached; `None` until asked for."""
     wants_vouched: bool = False
     is_stale: bool = False
-    """Whether the near node may keep unreported messages that this node dropped on an ancestor's confirmation."""
+    """Whether the peer may still buffer messages that this node dropped before the two had ever met.
+
+    This node dropped them because a common ancestor had acknowledged them on the peer's behalf.
+    """
     relaying: int = 0
-    """The report intervals left in which this node serves a lagging ancestor without deferring to other nodes."""
+    """For how many more report intervals this node sends a lagging ancestor its backlog without waiting for others."""
     has_joined_below: bool = False
-    """Whether the near node has joined below this one, and so has known it from its start."""
+    """Whether the peer has joined the tree below this node, and so has known this node from its start."""
 
 
 class TreeLog(msgspec.Struct, array_like=True):
@@ -121,14 +127,14 @@ class TreeLog(msgspec.Struct, array_like=True):
     foreign_bytes: int = 0
     timing: bool = False
     spares: bool = False
-    """Whether only one node sends a lagging ancestor its backlog (the rule *relay*).
+    """Whether a lagging ancestor is sent its backlog by one node only, and not by each child (the rule *relay*).
 
     A journal of release 0.5.0 replays without this rule, so that it gives the same frames.
     """
     old_peers: list[str] = []
-    """The nodes that may run release 0.5.0 or earlier. Messages of the topic `UP` are kept until they upgrade."""
+    """The nodes that may run release 0.5.0 or earlier. Ancestors-only messages (`UP`) are held until they upgrade."""
     interests: dict[str, str] = {}
-    """The label prefix that each near or joining node has announced as its interest. See `labels`."""
+    """By near or joining node, the prefix of the broadcast labels that it wants to receive. See `labels`."""
 
 
 class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
@@ -160,11 +166,11 @@ class Survey(NamedTuple):
     """The facts that garbage collection gathers in one pass over the near nodes, instead of one pass per stream."""
 
     vouchers: dict[str, str]
-    """For each near node that was never reached, the common ancestor whose confirmations stand in for its reports."""
+    """For each near node that was never reached, the common ancestor that acknowledges messages on its behalf."""
     carriers: dict[Row, Collection[str]]
     """For each message stream that this node knows, the near nodes that must receive it."""
     kept_rows: set[Row]
-    """The message streams of which a near node may still keep a message."""
+    """The message streams of which a near node may still buffer a message for retransmission."""
 
 
 class LoCaMu(Dissemination):
@@ -178,10 +184,10 @@ class LoCaMu(Dissemination):
     timers: ClassVar[tuple[str, ...]] = ("report", "collect")
 
     _collect_at = math.inf
-    """The number of kept bytes above which an immediate garbage collection is scheduled."""
+    """The bytes of buffered messages above which an immediate garbage collection is scheduled."""
     _collects_by_volume = False
     sheds_own = False
-    """Whether even own messages that no other node has may be dropped at the limit. A bus, with no journal, sets it."""
+    """Whether a full buffer may drop even own messages that no other node has. A bus, with no journal, sets it."""
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         self._port = port
@@ -191,7 +197,7 @@ class LoCaMu(Dissemination):
         """The near nodes that are sent each new message immediately, each with its rank in the order of sending."""
         self._recipients = Recipients()
         self._label_carriers: dict[str, list[ProcessId]] = {}
-        """A cache of the near nodes that receive each label, so that a hub need not check all for each stream."""
+        """A cache of the near nodes that receive each broadcast label, which saves a hub a scan for each stream."""
 
     @override
     def start(self) -> None:
@@ -233,7 +239,7 @@ class LoCaMu(Dissemination):
         link.told[copy.row] = (copy.counter, True)
         if self._is_new(copy):
             if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
-                # The message has bypassed a nearer node, perhaps a slow parent.
+                # The sender has routed this message around a node between the two, which may be a slow parent.
                 for peer in self._direct_among(self._at_and_above(self._neighbourhood.view.path)):
                     self._defer_backlog(peer)
             self.upward(self._take(copy))
@@ -252,7 +258,7 @@ class LoCaMu(Dissemination):
         return is_taken
 
     def broadcast_run(self, copies: Sequence[Copy], port: RunPort) -> None:
-        """Keep and send a batch of this node's consecutive messages, in one step if possible."""
+        """Buffer and send a batch of this node's consecutive messages, in one step if possible."""
         if not self._take_run(copies, port, self._port.name):
             for copy in copies:
                 self._take(copy)
@@ -338,7 +344,8 @@ class LoCaMu(Dissemination):
         recipients = self._recipients.get(row)
         if recipients is None:
             if not self._recipients:
-                # This is the first message since a timer, or since `_direct` has changed.
+                # The cache of recipients is empty, so this is the first message since a timer or a change of the
+                # immediate recipients (`_direct`).
                 for peer in self._direct:
                     log.links[peer].served = EVERYTHING
             if (isolation := self._neighbourhood.view.isolation) is not None:
@@ -380,30 +387,30 @@ class LoCaMu(Dissemination):
         return sum(BYTES_PER_COPY + len(kept[position].payload) for position in positions)
 
     def _count_up_to(self, row: Row, counter: int) -> int:
-        """Return how many kept messages of the stream `row` have a number up to `counter`."""
+        """Return how many buffered messages of the stream `row` have a sequence number up to `counter`."""
         kept = self.log.kept
         return bisect_right(self.log.positions.get(row, ()), counter, key=lambda position: kept[position].counter)
 
     def laggards(self) -> list[ProcessId]:
-        """The near nodes that may lack a kept message of this node. O(rows x near nodes)."""
+        """The near nodes that may lack a message that this node has published. O(streams x near nodes)."""
         latest = self._latest_own()
         return [peer for peer in self.log.links if any(self._lacks(peer, copy) for copy in latest)]
 
     def latest(self) -> list[Copy]:
-        """Return the last kept message of each stream."""
+        """Return the last message of each stream in the retransmission buffer."""
         return [self.log.kept[positions[-1]] for positions in self.log.positions.values()]
 
     def _latest_own(self) -> list[Copy]:
-        """Return the last kept message of each stream that this node publishes."""
+        """Return the last buffered message of each stream that this node publishes."""
         return [copy for copy in self.latest() if self._is_own(copy.origin)]
 
     def lacked_own_counts(self) -> dict[Row, int]:
-        """Return the last number of each own stream whose last message a near node may lack. O(rows x near nodes)."""
+        """Return the last sequence number of each own stream that a near node lags in. O(streams x near nodes)."""
         lacked = (copy for copy in self._latest_own() if any(self._lacks(peer, copy) for peer in self.log.links))
         return {copy.row: copy.counter for copy in lacked}
 
     def own_counts(self) -> dict[Row, int]:
-        """Return the last sequence number of each of this node's own streams that still has a kept message."""
+        """Return the last sequence number of each own stream that still has a message in the retransmission buffer."""
         return {copy.row: copy.counter for copy in self._latest_own()}
 
     def is_in_past(self, copy: Copy) -> bool:
@@ -416,16 +423,19 @@ class LoCaMu(Dissemination):
         return is_dropped or not self._is_new(copy)
 
     def own_copies(self) -> list[Copy]:
-        """This node's own kept messages, in the order in which it has published them."""
+        """This node's own messages in the retransmission buffer, in the order in which it has published them."""
         return [copy for copy in self.log.kept.values() if type(copy) is not Shed and self._is_own(copy.origin)]
 
     def counts_lacked_by(self, peers: Collection[ProcessId]) -> dict[Row, int]:
-        """Return the last number of each stream whose last kept message all of the near nodes `peers` may lack."""
+        """Return the last sequence number of each buffered stream whose last message all of `peers` may lack."""
         latest = (self.log.kept[positions[-1]] for positions in self.log.positions.values())
         return {copy.row: copy.counter for copy in latest if all(self._lacks(peer, copy) for peer in peers)}
 
     def note_undelivered(self, ancestor: ProcessId, rows: Iterable[tuple[str, str, int]]) -> None:
-        """Record in `isolation` the kept messages that the departing last `ancestor` lacks, given its final `rows`."""
+        """Record that messages are stranded in this subtree, if the last `ancestor` leaves without having them.
+
+        `rows` are the ancestor's final stream counters, and the result is stored in `TreeView.isolation`.
+        """
         view = self._neighbourhood.view
         assert view.isolation is not None
         unreported = {(origin, topic): counter for origin, topic, counter in rows}
@@ -435,11 +445,14 @@ class LoCaMu(Dissemination):
                 view.isolation.note(copy.row, is_own=self._is_own(copy.origin))
 
     def watch_all_rows(self) -> None:
-        """Clear the cached recipients, so that each stream's next message passes the checks that a burst skips."""
+        """Clear the cache of recipients, so that each stream's next message runs the checks that cached ones skip."""
         self._recipients.clear()
 
     def unreported_rows(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Return the streams whose last number `peer` may not know. If it leaves too, it ignores the last report."""
+        """Return the stream counters that `peer` may not know, for this node's leave notice.
+
+        They include counters that were reported, since a peer that leaves too ignores the last report.
+        """
         link = self.log.links[peer]
         shown = link.shown or {}
         kept_there = {row for row, (_, keeps) in (link.told or {}).items() if keeps}
@@ -447,12 +460,12 @@ class LoCaMu(Dissemination):
         return tuple(each for each in rows if each[:2] in kept_there or shown.get(each[:2], UNKNOWN)[0] < each[2])
 
     def own_rows_sent_to(self, peer: ProcessId) -> list[Row]:
-        """Return the own streams that `peer` receives if it has or was sent all kept messages, and otherwise none."""
+        """Return this node's own streams that `peer` receives, or none while a backlog waits to be sent to `peer`."""
         is_served = self.log.links[peer].shown is not None and not self._due(peer)
         return [row for row in self.own_counts() if is_served and self.takes(peer, row)]
 
     def have_reported(self, peers: Collection[ProcessId], counts: Mapping[Row, int]) -> bool:
-        """Whether one of `peers` has reported each stream up to its number in `counts`, unless no node lacks that."""
+        """Whether each stream is acknowledged up to its number in `counts`, by one of `peers` or by all receivers."""
         kept = (row for row in counts if self._count_up_to(row, counts[row]))
         return all(any(LoCaMu._has(self, peer, row) >= counts[row] for peer in peers) for row in kept)
 
@@ -473,11 +486,12 @@ class LoCaMu(Dissemination):
             return is_within(self._neighbourhood.name_of(origin), self._neighbourhood.view.near[peer].path)
         if LABELLED in origin:
             return carries_label(self.log.interests.get(peer, ""), origin.partition(LABELLED)[2])
-        # Nodes just outside a scope carry it too, which keeps the order between topics on a detour outside the scope.
+        # A topic may be limited to a subtree, its scope. Nodes just outside the scope receive it too, which preserves
+        # the order between topics when messages take a detour around a failed node.
         return not topic or hops_to_scope(self._neighbourhood.view.near[peer].path, topic) <= self._neighbourhood.reach
 
     def _carriers(self, row: Row) -> Collection[ProcessId]:
-        """Return the near nodes that must receive the stream `row`. Only a scoped topic needs a check of each node."""
+        """Return the near nodes that must receive the stream `row`. Only a topic limited to a subtree needs a scan."""
         origin, topic = row
         if topic == UP:
             return self._at_and_above(self._neighbourhood.name_of(origin))
@@ -506,14 +520,14 @@ class LoCaMu(Dissemination):
         return self._carries(peer, row) and not (row[1] == UP and peer in self.log.old_peers)
 
     def set_release(self, peer: ProcessId, *, is_old: bool) -> None:
-        """Record whether `peer` runs release 0.5.0 or earlier. After an upgrade, `reroute` sends what was withheld."""
+        """Record whether `peer` runs release 0.5.0 or earlier. Once it upgrades, `reroute` sends withheld messages."""
         log = self.log
         if peer in self.awaited_upgrades():
             log.links[peer].served = 0
         log.old_peers = [*log.old_peers, peer] if is_old else [each for each in log.old_peers if each != peer]
 
     def set_interest(self, peer: ProcessId, interest: str) -> None:
-        """Record the label prefix that `peer` wants. The next `reroute` sends it the kept messages that now match."""
+        """Record the label prefix that `peer` wants. The next `reroute` sends it the buffered messages that match."""
         log = self.log
         former = log.interests.pop(peer, "")
         if interest:
@@ -530,7 +544,7 @@ class LoCaMu(Dissemination):
         return [peer for peer in old if any(row[1] == UP and self._carries(peer, row) for row in log.positions)]
 
     def _is_unsure(self, peer: ProcessId, topic: str) -> bool:
-        """Whether the reports of `peer` cannot be relied on for `topic`, so that it may keep or lack any message."""
+        """Whether the progress reports of `peer` are unreliable for `topic`, so it may hold or lack any message."""
         return False
 
     def _has(self, peer: ProcessId, row: Row) -> int:
@@ -577,7 +591,7 @@ class LoCaMu(Dissemination):
         return first
 
     def serve(self, peer: ProcessId) -> None:
-        """Send `peer`, a near node whose first report has arrived, all kept messages that it may lack."""
+        """Send `peer` all buffered messages that it may lack. Its first progress report must have arrived."""
         for position in self._due(peer):
             self._send([peer], self.log.kept[position])
         link = self.log.links[peer]
@@ -588,14 +602,14 @@ class LoCaMu(Dissemination):
         return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
 
     def _first_live(self) -> list[ProcessId]:
-        """Return the live near nodes with no live node in between, except ones that a nearer node is to catch up."""
+        """Return the live near nodes with no live node in between, except any whose backlog is left to another node."""
         view = self._neighbourhood.view
         first = []
         live = {view.near[peer].path: peer for peer in self._live()}
         known = {position.path for position in view.near.values()}
         for path, peer in live.items():
             if self.log.links[peer].deferral and self._is_spared_parent(peer):
-                # A lagging parent is left to the grandparent. The root has no parent, and is left to its first child.
+                # The grandparent sends a lagging parent its backlog. The root has no parent, so its first child does.
                 has_sibling_ahead = any(parent(each) == path and each < view.path for each in live)
                 if parent(path) in live or has_sibling_ahead:
                     continue
@@ -612,14 +626,14 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def reroute(self) -> None:
-        """Choose the immediate recipients again after a change of nodes or suspicions, and send them what they lack."""
+        """Choose the immediate recipients again after a change of nodes or suspicions, and send them their backlog."""
         self._choose_direct()
         for peer in self._direct:
             self.serve(peer)
         self._wake()
 
     def returned(self, peer: ProcessId) -> None:
-        """Handle that `peer` is trusted again, so that a large backlog crosses its network link only once."""
+        """After a suspicion of `peer` ends, leave its large backlog to one node, so that it is not sent twice."""
         due = self._due(peer) if self._neighbourhood.view.is_lean else []
         self.log.links[peer].relaying = 0
         if self._is_spared_parent(peer):
@@ -645,7 +659,10 @@ class LoCaMu(Dissemination):
             self._choose_direct()
 
     def _lag(self, peer: ProcessId) -> int | None:
-        """Return a log position that `peer` lacks, if it lacks over `SLOW_LINE_BYTES` from other subtrees. O(rows)."""
+        """Return the log position of a message that `peer` lacks, if its backlog from other subtrees is large.
+
+        A backlog is large if it exceeds `SLOW_LINE_BYTES`. The cost is O(streams).
+        """
         log = self.log
         size = 0
         for row, positions in log.positions.items():
@@ -691,7 +708,8 @@ class LoCaMu(Dissemination):
         if is_periodic:
             log.timing = False
         self._recipients.clear()
-        # A joining node drops nothing yet, since it learns its near nodes only after its parent's kept messages.
+        # A joining node drops no message yet, since it learns who may lack one only after its parent has sent the
+        # backlog.
         if not self._neighbourhood.view.contact:
             self._collect_and_report(serves_late=is_periodic)
             if is_periodic:
@@ -739,7 +757,8 @@ class LoCaMu(Dissemination):
         link.relaying = max(link.relaying - 1, 0)
         if link.deferral:
             lags = (first < log.end and self._lag(peer) is not None) if self._is_spared_parent(peer) else is_late
-            # Messages that a live node lacks are never dropped, so stop deferring to others at the memory limit.
+            # Messages that a live node lacks are never dropped. So at the memory limit, send the backlog instead of
+            # waiting for another node to send it.
             if not lags or self._is_over_limit:
                 link.deferral = 0
             else:
@@ -755,7 +774,7 @@ class LoCaMu(Dissemination):
             self._wake()
 
     def _survey(self) -> Survey:
-        """Return which near nodes receive and keep each stream, and ask ancestors to confirm for unreachable nodes."""
+        """Return which near nodes receive and buffer each stream. Ask ancestors to acknowledge for unreached nodes."""
         log = self.log
         unshown = [peer for peer, link in log.links.items() if link.shown is None]
         vouchers = {peer: voucher for peer in unshown if (voucher := self._voucher(peer))}
@@ -780,7 +799,10 @@ class LoCaMu(Dissemination):
         return rows
 
     def _collect_garbage(self, survey: Survey) -> dict[Row, int]:
-        """Drop confirmed messages and forget idle streams. Return each partly dropped stream's last dropped number."""
+        """Drop acknowledged messages, and forget idle streams.
+
+        Return the last dropped sequence number of each stream that still has buffered messages.
+        """
         log = self.log
         dropped = {}
         for row in [*log.seen]:
@@ -825,7 +847,7 @@ class LoCaMu(Dissemination):
         return min(count, (link.vouched or {}).get(row, 0)) if keeps else count
 
     def _drop_up_to(self, row: Row, counter: int) -> int:
-        """Drop the kept messages of the stream `row` up to `counter`, and return how many were dropped."""
+        """Drop the buffered messages of the stream `row` up to `counter`, and return how many were dropped."""
         log = self.log
         positions = log.positions.get(row, [])
         count = self._count_up_to(row, counter)
@@ -845,7 +867,7 @@ class LoCaMu(Dissemination):
         self._report_rows(peer, [*self.log.seen | (self.log.links[peer].shown or {})])
 
     def _report_rows(self, peer: ProcessId, rows: Iterable[Row], *, carries_all: bool = False) -> None:
-        """Report to `peer` each stream in `rows` that has changed. With `carries_all`, it is known to receive all."""
+        """Report the changed streams among `rows` to `peer`. `carries_all` says that `peer` receives all of them."""
         log = self.log
         link = log.links[peer]
         is_first = link.shown is None
@@ -928,7 +950,7 @@ class LoCaMu(Dissemination):
                 link.served = head
 
     def _evict_for_backlog(self) -> None:
-        """Bound the backlog by evicting suspects, as release 0.4.0 does, while some node may not understand `Shed`."""
+        """Bound the backlog by evicting suspected nodes, while a node of release 0.4.0 may not be able to skip."""
         log = self.log
         if log.foreign_bytes > KEPT_BYTES:
             oldest = next(iter(log.kept.values()))
@@ -959,16 +981,16 @@ class LoCaMu(Dissemination):
         return []
 
     def needed_for(self, path: str) -> list[ProcessId]:
-        """The near nodes that must answer before a node is admitted at `path`. This changes nothing."""
+        """Return the near nodes that must answer before a joiner is admitted at `path`, without side effects."""
         return []
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send `peer` all messages that it may lack before it meets a far node, and return the counters to inherit."""
+        """Send `peer` its backlog before it is connected to a new node, and return the stream counters to adopt."""
         self.serve(peer)
         return self.rows_for(peer)
 
     def hand_down(self, child: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send a new child the kept messages, and return the stream counters with which it copies this node's state."""
+        """Send a new child the buffered messages, and return the stream counters with which it starts."""
         is_needed = self._need_of(child)
         for position in self._due(child):
             if is_needed(copy := self.log.kept[position]):
@@ -976,17 +998,17 @@ class LoCaMu(Dissemination):
         return self.rows_for(child)
 
     def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
-        """Return a test of whether a near node of the new node `twin` may lack a message. Only these must be copied."""
+        """Return a test of whether the joiner `twin` needs a buffered message, because a node near it may lack it."""
         view = self._neighbourhood.view
         peers = [peer for peer, at in view.near.items() if self._neighbourhood.is_near(view.near[twin].path, at.path)]
         return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)
 
     def rows_for(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Return the highest accepted number of each stream that `peer` receives."""
+        """Return the highest sequence number that this node has accepted in each stream that `peer` receives."""
         return tuple((*row, counter) for row, counter in self.log.seen.items() if self._carries(peer, row))
 
     def inherit(self, rows: Iterable[tuple[str, str, int]]) -> None:
-        """Adopt the stream counters `rows` of a node that has already sent all messages that it keeps of them."""
+        """Adopt another node's stream counters `rows`, after that node has sent its backlog of these streams."""
         seen = self.log.seen
         for origin, topic, counter in rows:
             seen[origin, topic] = max(counter, seen.get((origin, topic), 0))

@@ -30,7 +30,7 @@ class _Suffixed(BroadcastMessage, frozen=True, array_like=True, gc=False, kw_onl
     """A base class that adds an id suffix to a message. The field is keyword-only, so it is encoded last."""
 
     suffix: Annotated[int, msgspec.Meta(ge=0)] | None = None
-    """The suffix of the origin's name in the message id. Each message has it, since far origins are unknown."""
+    """The suffix that tells apart origins of one name in message ids. Each message has it, for distant receivers."""
 
 
 class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
@@ -51,14 +51,14 @@ class Copy(_Suffixed, frozen=True, array_like=True, gc=False, tag=90):
 
 
 class PathCopy(Copy, frozen=True, array_like=True, gc=False, tag=159):
-    """A routed message that also carries its origin's tree path, for names that are not paths, as in the simulator."""
+    """A message that also carries its origin's position in the tree, where the origin's name does not reveal it."""
 
     path: str
 
     @property
     @override
     def row(self) -> Row:
-        """The stream of this message. The tree path is prefixed to the origin, so that reports carry it too."""
+        """The stream of this message: its origin, prefixed with the tree path for use in reports, and its topic."""
         return (f"{self.path}{PATH_END}{self.origin}", self.topic)
 
 
@@ -93,13 +93,13 @@ class Vouch(WireMessage, frozen=True, array_like=True, gc=False, tag=191):
 
 
 class Vouched(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
-    """For each stream that the sender keeps: origin, topic, and the number that all its near nodes have reached."""
+    """For each buffered stream: origin, topic, and the sequence number that all the sender's near nodes have."""
 
     rows: tuple[tuple[str, str, int], ...]
 
 
 class Refresh(WireMessage, frozen=True, array_like=True, gc=False, tag=193):
-    """Asks for a fresh progress report, since the receiver's first may be stale. The answer follows the report."""
+    """Asks for a new progress report, since the receiver's first may be outdated. The answer follows the new report."""
 
     is_answer: bool = False
 
@@ -111,14 +111,14 @@ class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
-    """The answer to `Join`: the child's path, near nodes and stream counters. It follows the parent's kept messages."""
+    """Accepts a `Join`, with the child's path, near nodes and stream counters. It follows the parent's backlog."""
 
     path: str
     near: tuple[tuple[str, TreePosition], ...]
     rows: tuple[tuple[str, str, int], ...]
     stage: Stage = ""
     has_suffix: bool = False
-    """Whether the sender has a suffix in its message ids (`TreeView.suffix`)."""
+    """Whether the sender's message ids have a suffix that tells apart nodes of one name (`TreeView.suffix`)."""
 
 
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
@@ -129,9 +129,9 @@ class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
 
     positions: tuple[tuple[str, TreePosition], ...]
     awaited: tuple[tuple[str, TreePosition], ...] = ()
-    """The nodes for which the receiver must keep messages, but which it must not contact yet."""
+    """The nodes for which the receiver must buffer messages, but which it must not contact yet."""
     released: str = ""
-    """An awaited node that the receiver may now contact, having been sent all messages up to the counters `rows`."""
+    """A node that the receiver may contact from now on, having been sent all messages up to the counters `rows`."""
     rows: tuple[tuple[str, str, int], ...] = ()
     stage: Stage = ""
     """The sender's stage in the upgrade from release 0.4.0, or empty if this frame does not report it."""
@@ -143,31 +143,31 @@ class Gone(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=Tr
     name: str
     evicted: bool
     beyond: tuple[tuple[str, str], ...] | None = None
-    """Names and addresses of remaining nodes, sent on sockets by a leaving node to its descendants. See `orphans`."""
+    """Names and addresses of remaining nodes, through which a leaving node's descendants can rejoin. See `orphans`."""
     rows: tuple[tuple[str, str, int], ...] = ()
-    """With `beyond`, the sender's highest accepted number in each stream for which the receiver may lack a report."""
+    """In a leave notice with `beyond`, the sender's final counter of each stream that the receiver may not know."""
     orphan: str = ""
-    """If the notice only says that the leave has disconnected an ancestor of the receiver, that ancestor's path."""
+    """If the notice only reports that a leave has disconnected the receiver's subtree, that subtree's top path."""
 
 
 # The remaining messages are used only in routed trees; see `routing`.
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=150):
-    """Asks the parent to route a topic to the sender, and to give that admission a number above `term`."""
+    """Asks the parent to forward a topic to the sender. The parent numbers its grant, with a number above `term`."""
 
     topic: str
     term: int
 
 
 class Handed(WireMessage, frozen=True, array_like=True, gc=False, tag=151):
-    """One kept message, sent ahead of its `Admit` or `Bridge` because a whole backlog would not fit in one frame."""
+    """One message of a backlog, sent ahead of its `Admit` or `Bridge` because the whole would not fit in one frame."""
 
     copy: Copy | PathCopy | Shed
 
 
 class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
-    """Grants a `Want`, with the admission's number and the stream counters. It follows the topic's kept messages."""
+    """Grants a child's request for a topic (`Want`), with a grant number and stream counters, after the backlog."""
 
     topic: str
     term: int
@@ -175,7 +175,7 @@ class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
 
 
 class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
-    """A parent's notice to the nodes near its child that the child now receives a topic. It precedes later reports."""
+    """A parent's notice to other nodes that its child now receives a topic. It is sent before any later message."""
 
     topic: str
     term: int
@@ -183,14 +183,14 @@ class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
 
 
 class Carry(WireMessage, frozen=True, array_like=True, gc=False, tag=154):
-    """Tells a near node that the sender now receives a topic. It follows the sender's report on that topic."""
+    """Tells a near node that the sender now receives a topic. It is sent after a progress report on that topic."""
 
     topic: str
     term: int
 
 
 class Open(WireMessage, frozen=True, array_like=True, gc=False, tag=155):
-    """The answer to `Carry`, after the sender's report. Its messages of the topic are accepted from here on."""
+    """Acknowledges that a node now receives a topic (`Carry`). That node then accepts the sender's messages of it."""
 
     topic: str
 
@@ -202,13 +202,16 @@ class Quit(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
 
 
 class Announced(WireMessage, frozen=True, array_like=True, gc=False, tag=157):
-    """Says that the sender has listed all its topics up to admission `term`. Sent on a new link or a new parent."""
+    """Says that the sender has listed all topics that it was granted, up to the grant number `term`.
+
+    It is sent on a new link, and when the sender's parent changes.
+    """
 
     term: int
     parent: str
 
 
 class Bridge(WireMessage, frozen=True, array_like=True, gc=False, tag=158):
-    """The sender's stream counters, sent after its kept messages when it connects a replacement to a far node."""
+    """The sender's stream counters, sent after its backlog when it introduces a replacement node to a distant node."""
 
     rows: tuple[tuple[str, str, int], ...]

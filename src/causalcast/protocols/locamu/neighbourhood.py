@@ -72,20 +72,23 @@ class TreeView(msgspec.Struct, array_like=True):
     awaited: list[str] = []
     """The near nodes that this node must not contact yet, during the replacement of an inner node."""
     unreleased: list[tuple[str, str]] = []
-    """During a replacement, pairs of a node and the peer that this node has yet to allow it to contact."""
+    """While an inner node is replaced, the pairs (a, b) for which this node has yet to tell a that it may contact b."""
     new_root: str = ""
     """The replacement root, if it has joined the tree through this node."""
     stage: Stage = ""
     stages: dict[str, Stage] = {}
-    """The upgrade stages that near nodes have reported, kept until this node's own upgrade is complete."""
+    """By near node, its reported stage in the upgrade from release 0.4.0, until this node's upgrade is complete."""
     suffix: int | None = None
-    """The suffix of this node's name in message ids, which its host draws. See `Neighbourhood._keeps_plain_ids`."""
+    """The suffix that tells apart nodes of one name in message ids. See `Neighbourhood._keeps_plain_ids`."""
     isolation: Isolation | None = None
     """Set on sockets while this node's subtree is disconnected from the rest of the tree. See `orphans`."""
 
     @property
     def is_lean(self) -> bool:
-        """Whether the node has no sideways links, and bounds a backlog by dropping messages instead of evicting."""
+        """Whether the upgrade from release 0.4.0 is complete.
+
+        The node then has no sideways links, and bounds a backlog by dropping messages instead of evicting nodes.
+        """
         return self.stage == "lean"
 
 
@@ -109,7 +112,7 @@ class FixedTree(Membership):
         tree = layout(roster.names or (port.name,), children)
         near = tree.within(self.name, self.reach)
         self.initial_layout = (roster.names or (port.name,), children)
-        """The initial names and the fan-out from which the tree was laid out, as far as this node was told."""
+        """The names and the fan-out from which the initial tree was laid out, as far as this node knows them."""
         self.view = TreeView(tree.paths[self.name], {}, stage=self.first_stage)
         self.view.near = {name: TreePosition(path) for name, path in near.items() if self.is_near(self.view.path, path)}
 
@@ -138,9 +141,9 @@ class Neighbourhood(FixedTree):
     name_of: Callable[[ProcessId], str] = str
     """Maps a node's identity to its name. A host that lets a name return under a new identity sets it."""
     successor: ProcessId = ""
-    """A joining node that gets the root's position whatever its name. Only a host without a journal may set it."""
+    """The joining node that is to replace the root, whatever its name. Only a host without a journal may set it."""
     far_ancestors: tuple[tuple[str, str], ...] = ()
-    """The names and addresses of the nodes above the near ones, as far as a host with sockets has learnt them."""
+    """The names and addresses of the ancestors too distant to have a link, as far as the host has learnt them."""
 
     def attach(self, directory: Directory, name_of: Callable[[ProcessId], str]) -> None:
         """Set the host's directory of addresses, and its function from a node's identity to its name."""
@@ -149,7 +152,7 @@ class Neighbourhood(FixedTree):
 
     @override
     def join(self, contact: ProcessId) -> None:
-        """Ask for a position beside `contact`. Raises `InvalidNameError` if this node's name says another parent."""
+        """Ask `contact` for a position in the tree. Raises `InvalidNameError` if the name implies another parent."""
         if parent(self.name) not in {"", self.name_of(contact)}:
             raise InvalidNameError(f"{self.name!r} joins through its parent {parent(self.name)!r}, not {contact!r}")
         if not self.view.near:
@@ -167,7 +170,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def leave_now(self) -> None:
-        """Send the kept messages to the near nodes, and leave. An inner position counts as crashed until refilled."""
+        """Send the near nodes their backlog, and leave. An inner node's position counts as crashed until refilled."""
         for peer in self._reported:
             self.above.serve(peer)
         below = set(self.descendants if self.directory else ())
@@ -186,7 +189,7 @@ class Neighbourhood(FixedTree):
 
     @property
     def staying_above(self) -> tuple[tuple[str, str], ...]:
-        """The names and addresses of the ancestors, near or not. For an isolated node, its `Isolation.beyond`."""
+        """The names and addresses of all known ancestors, or in a disconnected subtree of the nodes outside it."""
         isolation = self.view.isolation
         if isolation is not None and isolation.beyond is not None:
             return isolation.beyond
@@ -214,8 +217,8 @@ class Neighbourhood(FixedTree):
         if gone.beyond is None:
             return
         view.isolation.beyond = gone.beyond[:NAMED_BEYOND]
-        # Only a new root, joining below the old root's position, can reconnect a subtree. Deeper nodes pass the news
-        # on.
+        # Only a new root can reconnect a disconnected subtree, by joining through a child of the old root. So deeper
+        # nodes tell their children of the disconnection.
         if view.phase != "gone" and view.path.count(".") > self.reach:
             news = Gone(gone.name, evicted=False, beyond=view.isolation.beyond, orphan=top)
             self._port.send([peer for peer in self.children if self.above.log.links[peer].shown is not None], news)
@@ -225,7 +228,8 @@ class Neighbourhood(FixedTree):
         if peer in self.view.near and self.view.phase != "gone":
             self._remove(Gone(peer, evicted=False))
         elif peer in self.view.near:
-            # The peer sends this node no `Gone` if it has received this node's `Gone` first.
+            # A peer that leaves concurrently sends no leave notice (`Gone`) if it has received this node's notice
+            # first.
             self.concurrent_leavers.add(peer)
 
     def expelled(self, by: ProcessId) -> None:
@@ -309,7 +313,7 @@ class Neighbourhood(FixedTree):
         self._tell_stage([peer for peer, link in self.above.log.links.items() if link.shown is not None])
         if view.is_lean:
             view.stages = {}
-            # Causal order holds on any graph of links, so the two ends need not drop a link at the same time.
+            # Causal order holds on any graph of links, so the two ends of a link need not drop it at the same time.
             parted = sorted(peer for peer, at in view.near.items() if not self.is_near(view.path, at.path))
             for peer in parted:
                 self._forget(peer)
@@ -323,7 +327,8 @@ class Neighbourhood(FixedTree):
     def _told_stage(self, sender: ProcessId, stage: Stage) -> None:
         view = self.view
         if stage == "waiting" and not self.admits_old_nodes:
-            # The sender has just been upgraded, and has ignored what it was told before.
+            # The sender has just been upgraded from release 0.4.0, which ignored this node's upgrade stage, so send the
+            # stage again.
             self._tell_stage([sender])
         if view.is_lean:
             return
@@ -346,7 +351,8 @@ class Neighbourhood(FixedTree):
                 view.contact = ""
                 if self._keeps_plain_ids(message):
                     view.suffix = None
-                # A new root does not inherit "ready", since it has more nodes below it than its contact has.
+                # A new root does not inherit the upgrade stage "ready", since it has more nodes below it than its
+                # contact has.
                 if view.stage == "waiting" and (stage == "lean" or (stage == "ready" and parent(path))):
                     view.stage = stage
                 self.above.inherit(rows)
@@ -378,7 +384,7 @@ class Neighbourhood(FixedTree):
         return is_name_checked and not welcome.has_suffix
 
     def changed(self) -> None:
-        """Act on a change of the near nodes: reroute, and complete the joins and the leave that waited for it."""
+        """React to a change of the near nodes: reroute messages, and complete waiting joins and this node's leave."""
         view = self.view
         links = self.above.log.links
         if view.contact or view.phase == "gone":
@@ -422,7 +428,7 @@ class Neighbourhood(FixedTree):
 
     @property
     def successor_at_root(self) -> ProcessId:
-        """The root, if it is near and has another name than its path. Otherwise empty."""
+        """The root, if it is a near node and has replaced a root of another name. Otherwise an empty string."""
         roots = ((peer, at.path) for peer, at in self.view.near.items() if not parent(at.path))
         return next((peer for peer, path in roots if self.name_of(peer) != path), "")
 
@@ -478,7 +484,7 @@ class Neighbourhood(FixedTree):
                 self._introduce(peer, (child,))
 
     def _introduce(self, peer: ProcessId, children: Iterable[ProcessId]) -> None:
-        """Introduce `children` to `peer`, with the nodes that `peer` must keep messages for and not yet contact."""
+        """Introduce `children` to `peer`, with the nodes that `peer` must buffer messages for and not yet contact."""
         path = self.view.near[peer].path
         awaited = [other for each, other in self.view.unreleased if each == peer]
         positions = self.close_to(path, (child for child in children if child not in awaited))
@@ -505,7 +511,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def _bridge(self, ancestor: ProcessId) -> None:
-        """Connect a new ancestor with this node's children, which the node that admitted it does not know."""
+        """Introduce a new ancestor and this node's children to each other, since the ancestor does not know them."""
         for child in self.children:
             self.view.unreleased += [(child, ancestor), (ancestor, child)]
             if self.above.log.links[child].shown is not None:

@@ -26,7 +26,7 @@ class Isolation(msgspec.Struct, array_like=True):
     top: str
     """The path of the top node of the disconnected subtree."""
     beyond: tuple[tuple[str, str], ...] | None = None
-    """The names and addresses of nodes that stayed in the rest of the tree, or `None` if no leaving node has said."""
+    """The names and addresses of nodes in the rest of the tree, or `None` if no leaving node has listed them."""
     has_undelivered: bool = False
     """Whether this node has accepted a message that the rest of the tree should receive and lacks."""
     has_own_undelivered: bool = False

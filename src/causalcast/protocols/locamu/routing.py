@@ -74,22 +74,22 @@ class Route(msgspec.Struct, array_like=True):
     """A node's routing state for one topic. It is deleted when all its fields have their defaults."""
 
     phase: Literal["", "asked", "carrier"] = ""
-    """Whether this node has asked for the topic, or receives it. The root receives every topic in any phase."""
+    """Whether this node has asked its parent for the topic, or receives it. The root always receives every topic."""
     subscribed: bool = False
     waiting: list[str] = []
     """The nodes that have asked this node to route the topic to them, and are not admitted yet."""
     term: int = 0
-    """The number that the parent gave to this node's admission to the topic."""
+    """The sequence number of the grant by which the parent began to forward the topic to this node."""
     carriers: dict[str, int] = {}
-    """The near nodes that have themselves announced that they receive the topic, each with its admission number."""
+    """The near nodes that have themselves announced that they receive the topic, each with its grant's number."""
     named: dict[str, int] = {}
-    """The near nodes that only their parents have announced as receiving the topic, each with its admission number."""
+    """The near nodes that only their parents have announced as receiving the topic, each with its grant's number."""
     unopened: dict[str, int] = {}
-    """By near node, how many of this node's `Carry` announcements for the topic it has not answered."""
+    """By near node, how many announcements that this node receives the topic (`Carry`) it has not acknowledged."""
     lender: str = ""
     """The sibling that was asked for the topic, because the root's position is empty."""
     drain: int | None = None
-    """The log position at which the last interest in the topic ended. Earlier messages must drain before a quit."""
+    """The log position at which the topic ceased to be wanted. Earlier messages must be acknowledged before leaving."""
 
 
 class Routes(msgspec.Struct, array_like=True):
@@ -97,24 +97,24 @@ class Routes(msgspec.Struct, array_like=True):
 
     topics: dict[str, Route] = {}
     term: int = 0
-    """The number of the last admission to a topic that this node has granted."""
+    """The sequence number of the last grant by which this node began to forward a topic to another node."""
     admitted: int = 0
-    """The highest admission number that this node has been granted for any topic."""
+    """The highest sequence number of any grant by which a parent began to forward a topic to this node."""
     greeted: dict[str, int] = {}
-    """By near node, the highest admission number that it has announced. It has no entry until its `Announced`."""
+    """By near node, the number of the last topic grant that it has announced. Absent until it has listed its topics."""
     parents: dict[str, str] = {}
-    """By near node, the parent that it has announced, which may admit it to topics."""
+    """By near node, the node that it has announced as its parent, and that may therefore forward new topics to it."""
     handed: dict[str, list[Copy | PathCopy | Shed]] = {}
-    """By near node, the messages that it has sent ahead of its next `Admit` or `Bridge`."""
+    """By near node, the backlog that it has sent ahead of the frame that applies it (`Admit` or `Bridge`)."""
     overdue: dict[str, int] = {}
-    """By near node that its parent announced before its first frame, the last admission number announced.
+    """By near node that has never contacted this node, the number of the last topic grant that its parent announced.
 
-    The node may carry any topic until it has confirmed that number itself.
+    The node may receive any topic until it has confirmed that number itself.
     """
     has_fences: bool = True
-    """Whether a new carrier ignores a peer's messages until the peer has answered its `Carry` (the rule *fence*).
+    """Whether a node that begins to receive a topic ignores a peer's messages of it until the peer acknowledges that.
 
-    With f = 0, the rule applies only to announcements that release 0.5.0 has sent.
+    This is the rule *fence*. With f = 0, it applies only to announcements (`Carry`) that release 0.5.0 has sent.
     """
     dropped: dict[tuple[str, str], tuple[int | None, int]] = {}
     """By stream, the id suffix and number of the last dropped message, to detect repeats after leaving a topic.
@@ -127,7 +127,7 @@ class RouteReview:
     """Lets the timer skip its scan of all routes while none has changed. It pickles as empty, which forces a scan."""
 
     below: set[ProcessId] | None = None
-    """The descendants at the last scan of the routes, if it left nothing to do. A change of a route must reset it."""
+    """The descendants at the last scan of the topic routes, if that found no work. A route change must reset it."""
 
     @override
     def __reduce__(self) -> tuple[type[RouteReview], tuple[()]]:
@@ -138,7 +138,7 @@ _NO_ROUTE: Final = Route()
 
 
 def is_routed(topic: str) -> bool:
-    """Whether a routed tree routes `topic`, rather than flooding it."""
+    """Whether `topic` is forwarded only towards its subscribers, rather than flooded, when routing is on."""
     return bool(topic) and "@" not in topic
 
 
@@ -157,7 +157,7 @@ class RoutedLoCaMu(LoCaMu):
     standing: ClassVar[frozenset[str]] = frozenset({"routes"})
 
     complete: Callable[[str], None]
-    """Called with a subscribed topic once this node carries it, perhaps repeatedly. The ordering sets it."""
+    """A callback of the ordering layer, called at least once when a subscribed topic is routed to this node."""
 
     def __init__(self, port: Port, neighbourhood: Neighbourhood) -> None:
         super().__init__(port, neighbourhood)
@@ -179,7 +179,7 @@ class RoutedLoCaMu(LoCaMu):
     # ------------------------------------------------------------------ the application
 
     def interest(self, topic: str, *, subscribed: bool) -> None:
-        """Record whether the application wants `topic`, and begin or cease to carry it."""
+        """Record whether the application subscribes to `topic`, and request or leave the topic's route accordingly."""
         self.routes.topics.setdefault(topic, Route()).subscribed = subscribed
         self._settle(topic)
         self._wake()
@@ -200,7 +200,7 @@ class RoutedLoCaMu(LoCaMu):
         return route.subscribed and not self._is_carrier(route)
 
     def subscribing(self) -> dict[str, tuple[ProcessId, ...]]:
-        """Return each incomplete subscription's topic with the node that it awaits, or with a vacant parent's path."""
+        """Return each topic whose subscription is incomplete, with the awaited node or the path of a missing parent."""
         above = self._parent or parent(self._path)
         routes = self.routes.topics.items()
         return {topic: (route.lender or above,) for topic, route in routes if self.is_subscribing(topic)}
@@ -223,14 +223,14 @@ class RoutedLoCaMu(LoCaMu):
         return next((peer for peer, position in self._neighbourhood.view.near.items() if position.path == above), "")
 
     def _route(self, topic: str) -> Route:
-        """The route of `topic`, for reading only."""
+        """Return this node's routing state for `topic`, which the caller must not change."""
         return self.routes.topics.get(topic, _NO_ROUTE)
 
     def _is_carrier(self, route: Route) -> bool:
         return route.phase == "carrier" or not parent(self._path)
 
     def _is_on_the_way(self, path: str, row: Row) -> bool:
-        """Whether the node at `path` gets the stream `row` unsubscribed: by flooding, or on the path to the root."""
+        """Whether the node at `path` gets the stream `row` unsubscribed, since it is flooded or goes to the root."""
         origin, topic = row
         if not is_routed(topic):
             return hops_to_scope(path, topic) <= self._neighbourhood.reach
@@ -251,7 +251,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer not in self.routes.overdue or self.routes.overdue[peer] <= self.routes.greeted[peer]
 
     def _is_orphan(self, path: str, above: ProcessId) -> bool:
-        """Whether `above`, the announced parent of the node at `path`, is gone, perhaps with unreported admissions."""
+        """Whether the parent `above` of the node at `path` is gone, and may have granted it topics unannounced."""
         near = self._neighbourhood.view.near
         if above in near or above in {"", self._port.name}:
             return False
@@ -272,7 +272,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer, path)
 
     def _unsure_of(self, topic: str) -> set[ProcessId]:
-        """Return the near nodes whose reports on `topic` cannot be relied on, in time proportional to their number."""
+        """Return the near nodes whose progress reports on `topic` are unreliable, in time linear in their number."""
         if not is_routed(topic):
             return set()
         cache = self._recipients
@@ -305,13 +305,14 @@ class RoutedLoCaMu(LoCaMu):
 
     @override
     def _confirmed(self, row: Row, survey: Survey) -> int:
-        # Keep upward messages for a future root. Any other new node copies an ancestor, which has all that is dropped.
+        # While the tree has no root, buffer the messages that travel to the root for its replacement. Any other new
+        # node copies the state of an ancestor, which has all dropped messages.
         if self._is_root_vacant and is_routed(row[1]) and self._is_on_the_way(self._path, row):
             return 0
         return 0 if self._has_unsure(row[1], survey) else super()._confirmed(row, survey)
 
     def _has_unsure(self, topic: str, survey: Survey) -> bool:
-        """Whether some near node, for which no ancestor confirms, may keep or lack any message of `topic`."""
+        """Whether a near node's progress in `topic` is unknown, and no ancestor acknowledges on that node's behalf."""
         return not self._unsure_of(topic) <= survey.vouchers.keys()
 
     @property
@@ -330,11 +331,11 @@ class RoutedLoCaMu(LoCaMu):
         return super()._nobody_keeps(row, survey)
 
     def _needs_tombstone(self, path: str, topic: str) -> bool:
-        """Whether the marker for the unknown messages of a departed node at `path` is still needed for `topic`."""
+        """Whether messages of `topic` from a departed node at `path` have yet to arrive, so its placeholder stays."""
         return self._lacks_reported(path, topic)
 
     def _in_exchange(self) -> list[ProcessId]:
-        """Return the near nodes that were sent a first report. The others learn all routes right after theirs."""
+        """Return the near nodes that were sent a first progress report. Others get all routes with their first one."""
         return [peer for peer, link in self.log.links.items() if link.shown is not None]
 
     # ------------------------------------------------------------------ frames
@@ -345,14 +346,16 @@ class RoutedLoCaMu(LoCaMu):
         if isinstance(message, LoCaMu.wire_types):
             super().receive(sender, message)
         elif sender == view.contact and isinstance(message, Admit):
-            # This node replaces another. The kept messages and the rows come with its `Welcome`.
+            # This node replaces another, and inherits its topics. The backlog and the stream counters come later, with
+            # the answer to its join (`Welcome`).
             self.routes.topics[message.topic] = Route("carrier", term=message.term)
             self.routes.admitted = message.term
             self._review.below = None
         elif self._neighbourhood.hears(sender):
             self._recipients.clear()
             self._control(sender, message)
-            # Clear the cache again, since the handler may have accepted messages before it changed a route.
+            # Clear the cache of recipients again, since the handler may have accepted messages before it changed a
+            # route.
             self._recipients.clear()
             self._wake()
         if view.phase == "leaving" or view.applicants:
@@ -373,7 +376,7 @@ class RoutedLoCaMu(LoCaMu):
     @override
     def continue_run(self, sender: ProcessId, copies: Sequence[Copy], port: RunPort) -> bool:
         view = self._neighbourhood.view
-        # A leave or a join may become possible after any one message, see `receive`.
+        # Decline the batch while a leave or a join is pending, since any single message may complete it. See `receive`.
         if view.phase == "leaving" or view.applicants or self._ignores(sender, copies[0]):
             return False
         return self.unrepeated(copies[0]) is not None and super().continue_run(sender, copies, port)
@@ -417,8 +420,8 @@ class RoutedLoCaMu(LoCaMu):
                 self._greet(self._in_exchange(), topic, route)
             case Named(_, term, child) if child in self.log.links and term > routes.greeted.get(child, 0):
                 if self._voucher(child):
-                    # The child may never contact this node, and a route would then stay for each topic that it has ever
-                    # carried.
+                    # The announced node may never contact this node. Record only the number of its topic grant, or a
+                    # route would stay for each topic that it has ever received.
                     routes.overdue[child] = max(term, routes.overdue.get(child, 0))
                 else:
                     route.named[child] = term
@@ -512,7 +515,7 @@ class RoutedLoCaMu(LoCaMu):
     # ------------------------------------------------------------------ becoming a carrier, and ceasing to be one
 
     def _settle(self, topic: str) -> None:
-        """Take the step that the route of `topic` now allows: admit, complete, ask, drain or quit."""
+        """Advance the routing of `topic`: grant waiting requests, complete a subscription, request it, or leave it."""
         self._recipients.clear()
         self._review.below = None
         route = self.routes.topics[topic]
@@ -530,7 +533,8 @@ class RoutedLoCaMu(LoCaMu):
         elif route.phase == "carrier" and (route.drain is not None or self._has_all_from_below(topic)):
             if route.drain is None:
                 route.drain = self.log.end
-            # Stay while the root is vacant: a new root needs the carriers' counters, or it would forward duplicates.
+            # Do not leave the topic while the tree has no root. A new root needs this node's stream counters, or it
+            # would forward duplicates.
             if self._is_drained(topic, route.drain) and not self._is_root_vacant:
                 self._quit(topic, route)
         if route == _NO_ROUTE:
@@ -573,8 +577,8 @@ class RoutedLoCaMu(LoCaMu):
 
     def _end_fences(self) -> None:
         """With f = 0, disable the rule that ignores a peer's messages until it answers, once all have answered."""
-        # Each stream arrives over one link, so ignoring its messages would only let other topics overtake it. But a
-        # fence that has ignored a message must stay until that message has been sent again.
+        # Each stream arrives over one link, so ignoring its messages would only let other topics overtake it. But if a
+        # message was already ignored, the rule must stay on until that message has been sent again.
         self.routes.has_fences = any(each.unopened for each in self.routes.topics.values())
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
@@ -587,11 +591,11 @@ class RoutedLoCaMu(LoCaMu):
         self._port.send(peers, Carry(topic, route.term))
 
     def _has_all_from_below(self, topic: str) -> bool:
-        """Whether this node has every message of `topic` from its own subtree that a near node still keeps."""
+        """Whether this node has every message of `topic` from its own subtree that a near node still buffers."""
         links = self.log.links
         for peer in links:
-            # An unreachable node that is too far for this node's children has messages from this subtree only through
-            # the ancestor that confirms for it, or from a predecessor of this node.
+            # An unreachable node that has no link to this node's children can have messages from this subtree only
+            # through the ancestor that acknowledges on its behalf, or from a node that this node has replaced.
             is_far = distance(self._path, self._neighbourhood.view.near[peer].path) == self._neighbourhood.reach
             voucher = self._voucher(peer) if is_far else ""
             if self._is_unsure(peer, topic) and (not voucher or self._reports_predecessor(voucher, topic)):
@@ -599,11 +603,11 @@ class RoutedLoCaMu(LoCaMu):
         return not self._lacks_reported(self._path, topic)
 
     def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
-        """Whether the ancestor `voucher` reports the marker for unknown messages of this node's predecessor."""
+        """Whether the ancestor `voucher` still reports that a node that this node replaced may have left messages."""
         return _tombstone(self._path, topic) in (self.log.links[voucher].told or ())
 
     def _lacks_reported(self, path: str, topic: str) -> bool:
-        """Whether a near node has reported a kept message from `path`, or from below it, that this node lacks."""
+        """Whether a near node has reported a buffered message from the subtree at `path` that this node lacks."""
         for link in self.log.links.values():
             for row in self._index.of(topic):
                 counter, keeps = (link.told or {}).get(row, UNKNOWN)
@@ -612,7 +616,7 @@ class RoutedLoCaMu(LoCaMu):
         return False
 
     def _is_drained(self, topic: str, end: int) -> bool:
-        """Whether no message of `topic` before the position `end` is kept any more."""
+        """Whether all messages of `topic` before the log position `end` have left the retransmission buffer."""
         positions = self.log.positions
         return all(positions[row][0] >= end for row in self._index.of(topic) if row in positions)
 
@@ -660,7 +664,7 @@ class RoutedLoCaMu(LoCaMu):
             self._review.below = None if is_pending else below
 
     def _unwanted(self, below: set[ProcessId]) -> list[str]:
-        """Return the topics that this node carries or has requested, but that neither it nor a node `below` wants."""
+        """Return the topics that this node receives or has requested, but that neither it nor a node `below` wants."""
         return [
             topic
             for topic, route in self.routes.topics.items()
@@ -668,7 +672,10 @@ class RoutedLoCaMu(LoCaMu):
         ]
 
     def _unname_the_vouched(self) -> None:
-        """Move never-reached children from each route's `named` to `overdue`, once an ancestor confirms for them."""
+        """Stop tracking by topic the nodes that were never reached, once an ancestor acknowledges on their behalf.
+
+        They move from each route's `named` to `overdue`.
+        """
         routes = self.routes
         for topic, route in [(topic, route) for topic, route in routes.topics.items() if route.named]:
             vouched = [child for child in route.named if self._voucher(child)]
@@ -709,7 +716,8 @@ class RoutedLoCaMu(LoCaMu):
             route.carriers.pop(peer, None)
             route.unopened.pop(peer, None)
             route.named.pop(peer, None)
-            # The departed node's children may carry any topic until they have announced their topics themselves.
+            # The departed node's children may receive any topic until they have announced their topics themselves, so
+            # their entries are not needed.
             route.named = {each: term for each, term in route.named.items() if parent(near[each].path) != path}
             route.waiting = [child for child in route.waiting if child != peer]
             if route.lender == peer:
@@ -719,7 +727,7 @@ class RoutedLoCaMu(LoCaMu):
             self._settle(topic)
 
     def _regreet(self, topic: str, route: Route, path: str) -> None:
-        """Ask the near nodes which messages they keep from the departed node at `path`, and keep a marker meanwhile."""
+        """Ask the near nodes for the messages of the departed node at `path`, and keep a placeholder meanwhile."""
         is_root = route.phase != "carrier"
         self.inherit([(*_tombstone(path, topic), 1)])
         self._greet(self._in_exchange(), topic, route)
@@ -799,7 +807,7 @@ class RoutedLoCaMu(LoCaMu):
 
     @override
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send `peer` all kept messages as `Handed`, since it might ignore plain ones. It picks its own topics."""
+        """Send `peer` the whole backlog wrapped in `Handed`, which it cannot ignore. It filters the topics itself."""
         self._hand(peer, self.log.kept.values())
         self._port.send((peer,), Bridge(tuple((*row, counter) for row, counter in self.log.seen.items())))
         return ()
@@ -827,7 +835,7 @@ def _tombstone(path: str, topic: str) -> Row:
 
 
 def _supersede(route: Route, peer: ProcessId, term: int) -> None:
-    """Drop the parent's announcement that `peer` carries a topic, once `peer` has confirmed that admission itself."""
+    """Drop the parent's announcement that `peer` receives a topic, once `peer` has announced that itself."""
     if peer in route.named and route.named[peer] <= term:
         del route.named[peer]
 

@@ -29,7 +29,7 @@ class RowIndex:
         return [(origin, topic) for origin in sorted(self._origins.get(topic, ()))]
 
     def rebuild(self, log: TreeLog) -> None:
-        """Rebuild the index so that it lists exactly the streams of `log`. O(rows x near nodes)."""
+        """Rebuild the index so that it lists exactly the message streams of `log`. O(streams x near nodes)."""
         rows = set(log.seen)
         for link in log.links.values():
             rows.update(link.shown or ())

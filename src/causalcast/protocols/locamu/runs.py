@@ -36,7 +36,7 @@ class RunPort(Protocol):
 
 
 def split_runs(messages: Iterable[WireMessage]) -> Iterator[tuple[Sequence[WireMessage], Sequence[Copy]]]:
-    """Yield `messages` in order, as pairs: messages to receive singly, and a batch that continues the last of them."""
+    """Split `messages`, in order, into pairs: a list to process singly, and the batch that follows it in one stream."""
     singles: list[WireMessage] = []
     for kind, alike in groupby(messages, type):
         if kind not in _SHARED_FIELDS:

@@ -16,9 +16,9 @@ CACHED_PAIRS: Final = 65_536
 HERE: Final = "@."
 """The topic whose messages never leave their publisher, which only writes them to its journal."""
 UP: Final = "@.."
-"""The topic that only its publisher's ancestors carry. No path is `.` or `..`, so neither name can mean a scope."""
+"""The topic that only its publisher's ancestors receive. No node has the path `..`, so it cannot name a subtree."""
 LABELLED: Final = "@/"
-"""The prefix of the topic of a broadcast with a label, see `labels`. No name has a slash, so it is not a scope."""
+"""The prefix of the topic of a broadcast with a label, see `labels`. It cannot name a subtree, as it has a slash."""
 
 
 def parent(path: Path) -> Path:
@@ -69,20 +69,20 @@ def is_sideways(one: Path, other: Path, f: int) -> bool:
 
 
 def on_way(start: Path, node: Path, end: Path) -> bool:
-    """Whether the way from `start` to `end`, both included, passes `node`."""
+    """Whether the tree path from `start` to `end`, both included, passes `node`."""
     return distance(start, node) + distance(node, end) == distance(start, end)
 
 
 @lru_cache(CACHED_PAIRS)
 def between(start: Path, end: Path) -> frozenset[Path]:
-    """The nodes on the way from `start` to `end`, without these two."""
+    """The nodes on the tree path from `start` to `end`, without these two."""
     ancestors = {*lineage(start), *lineage(end)} - {start, end}
     return frozenset(node for node in ancestors if on_way(start, node, end))
 
 
 @lru_cache(CACHED_PAIRS)
 def hops_to_scope(path: Path, topic: str) -> int:
-    """The hops from a node to the scope of a topic: the subtree at `PATH` for `NAME@PATH`, else the whole tree."""
+    """The hops from a node to the subtree to which a topic `NAME@PATH` is limited; 0 for an unlimited topic."""
     _, at, top = topic.rpartition("@")
     return 0 if not at or is_within(path, top) else distance(path, top)
 

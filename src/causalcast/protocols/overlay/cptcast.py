@@ -79,7 +79,7 @@ Each request then gets half of this time, before the next announcer is asked (TI
 """
 
 STUCK_NS: Final = 30_000_000_000
-"""The period of the check for stuck links. An announcement unanswered for one to two periods ends its link."""
+"""The period of the check for stuck links. A link ends if an announcement is unanswered for one to two periods."""
 
 BACKLOG: Final = 1024
 """The longest queue for which a link keeps announcing messages one by one. A longer one is sent as payloads."""
@@ -100,7 +100,7 @@ class Announce(WireMessage, frozen=True, array_like=True, gc=False, omit_default
     origin: str
     counter: int
     counts: tuple[tuple[str, int], ...] = ()
-    """By origin, the number up to which the sender also has messages. These messages need no answer."""
+    """By origin, the sequence number up to which the sender has further messages, which need no answer."""
 
 
 class Graft(WireMessage, frozen=True, array_like=True, gc=False, tag=134):
@@ -148,7 +148,10 @@ class CPTCast(PRC):
         discovery: bool | None = None,
         timeout_ms: int = TIMEOUT_MS,
     ) -> None:
-        """`printed` lets every duplicate prune, and turns `discovery` on unless that is given; see `PRC`."""
+        """`printed` selects the published algorithm, in which every duplicate removes its link from the tree.
+
+        It also turns `discovery` on unless that is given; see `PRC`.
+        """
         super().__init__(port, membership, retention, discovery=printed if discovery is None else bool(discovery))
         if timeout_ms < 1:
             raise ValueError(f"timeout_ms is at least 1, not {timeout_ms}")
@@ -161,7 +164,7 @@ class CPTCast(PRC):
         self._withheld: dict[ProcessId, int] = {}
         """For each link that awaits the answer to an announcement, the bytes of the payloads in its queue."""
         self._unsaid: dict[ProcessId, dict[ProcessId, int]] = {}
-        """For each blocked link, the per-origin counts of the messages queued since its last announcement."""
+        """For each link that awaits the answer to an announcement, per-origin counts of the messages queued since."""
         self._missing: dict[MessageId, list[ProcessId]] = {}
         """For each message that was announced and has not arrived, the announcers that were not asked for it yet."""
         self._grafted: dict[MessageId, list[ProcessId]] = {}
@@ -188,7 +191,8 @@ class CPTCast(PRC):
         if sender is not None:
             told.append(sender)
         eager, lazy = self._queue_or_sort(name, message, self._lacking(message, sender), told)
-        # Each announcer waits for an acknowledgement, even if the link to it is not safe yet.
+        # Each neighbour that announced the message waits for an acknowledgement, even if the link to it is not safe
+        # yet.
         known = [peer for peer in dict.fromkeys(told) if peer in self._safe or peer != sender]
         if self._pruning is not None:
             for peer in lazy:
@@ -197,7 +201,7 @@ class CPTCast(PRC):
             self._port.send(known, Ack(*name))
         if eager:
             self._port.send(eager, message)
-        if self._pruning is None:  # The printed algorithm acknowledges first and announces last.
+        if self._pruning is None:  # The published algorithm sends acknowledgements before announcements.
             for peer in lazy:
                 self._announce_head(peer, {name: message})
         elif known:
@@ -248,7 +252,7 @@ class CPTCast(PRC):
             self._acknowledge(sender, names)
 
     def _withhold(self, peers: list[ProcessId], names: list[MessageId], run: list[PathMessage]) -> None:
-        """Queue the batch `run`, whose messages have the ids `names`, on links that are lazy or blocked."""
+        """Queue the batch `run`, with the ids `names`, on links that get only announcements or await an answer."""
         entries: Queue = dict(zip(names, run, strict=True))
         size = payload_bytes(run)
         counts = dict(names)
@@ -325,7 +329,7 @@ class CPTCast(PRC):
             self._port.send((sender,), Ack(*name))
 
     def _has_all(self, sender: ProcessId, counts: dict[ProcessId, int]) -> None:
-        """Dequeue and acknowledge the messages that the `counts` of `sender` cover, except for the announced head."""
+        """Dequeue and acknowledge the queued messages that `sender` has by its `counts`, except the announced first."""
         queue = self._waiting.get(sender, {})
         names = [name for name in islice(queue, 1, None) if type(name) is tuple and name[1] <= counts.get(name[0], 0)]
         self._dequeue(sender, queue, names)
@@ -335,7 +339,7 @@ class CPTCast(PRC):
         """Remove the messages `names` from the `queue` for `peer`, which needs no payload of them."""
         if not names:
             return
-        size = payload_bytes(map(queue.pop, names))  # type: ignore[arg-type] # only a `PathMessage` has a name
+        size = payload_bytes(map(queue.pop, names))  # type: ignore[arg-type] # only messages are queued by id
         if 2 * self._withheld[peer] >= self._room and self._pace is not None:
             self._pace.advanced(peer, size)
         self._withheld[peer] -= size
@@ -373,7 +377,7 @@ class CPTCast(PRC):
 
     @override
     def _again(self, sender: ProcessId, name: MessageId) -> None:
-        """Remove the link from `sender` from the tree after a duplicate, if that message is allowed to prune."""
+        """After a duplicate from `sender`, remove its link from the broadcast tree, if the message may prune it."""
         prunes = self._pruning is None or name == self._pruning.leader
         if prunes and sender in self._safe:
             self._lazy[sender] = None
@@ -381,7 +385,7 @@ class CPTCast(PRC):
 
     @override
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
-        """Expect a new message from the links that have neither brought nor announced it."""
+        """Expect a duplicate of a new message over each link that has neither brought nor announced it."""
         super()._expect(name, sender)
         if (self._pruning is None or self._pruning.leads(name)) and sender is not None:
             self._lazy.pop(sender, None)
@@ -424,10 +428,10 @@ class CPTCast(PRC):
             self._dequeue(sender, queue, behind)
             self._acknowledge(sender, behind)
             if len(behind) < len(queued):
-                self._has(sender, head)  # type: ignore[arg-type] # it is one of `names`
+                self._has(sender, head)  # type: ignore[arg-type] # the queue's head is a message id
         expected = self._expected if sender in self._in else {}
         for name in names:
-            # This inlines `_came`, to save a call for each message.
+            # Stop expecting the message from `sender`. This inlines `_came`, to save a call for each message.
             if (links := expected.get(name)) is not None and sender in links:
                 links.remove(sender)
                 if not links:
@@ -464,7 +468,7 @@ class CPTCast(PRC):
             announcers.append(sender)
 
     def _wanted(self, sender: ProcessId, name: MessageId) -> None:
-        """Handle a GRAFT: put the link into the tree, and send its queue if `name` still blocks it."""
+        """Handle a request for payloads (GRAFT): add the link to the tree, and send its queue if `name` heads it."""
         self._lazy.pop(sender, None)
         queue = self._waiting.get(sender)
         if queue and next(iter(queue)) == name:
@@ -499,7 +503,7 @@ class CPTCast(PRC):
 
     @override
     def timer(self, timer: Timer) -> None:
-        """Ask for a missing message, look for stuck links, or end a period of pruning; leave all else to `PRC`."""
+        """Handle a timer: request a missing message, check for stuck links, end a pruning period, or defer to `PRC`."""
         if timer == STUCK_TIMER:
             self._unstick()
         elif timer == PRUNING_TIMER and self._pruning is not None:

@@ -71,9 +71,12 @@ class Incoming(msgspec.Struct, eq=False, gc=False):
 
     number: int
     before: dict[tuple[str, int], None] = {}
-    """B_alpha: the ids of the messages delivered between the link handshake's ALPHA and PI."""
+    """The ids of the messages delivered between steps one and three of a link's handshake (the paper's B_alpha)."""
     since: dict[tuple[str, int], None] | None = None
-    """B_pi: the ids of the messages delivered since PI or since the counts were sent, which the link will bring."""
+    """The ids of the messages that the new link will bring again (the paper's B_pi).
+
+    They were delivered here after the handshake's third step (PI), or after this process sent its message counts.
+    """
 
 
 class Burst(msgspec.Struct, eq=False, gc=False):
@@ -81,7 +84,7 @@ class Burst(msgspec.Struct, eq=False, gc=False):
 
     left: int
     known: dict[tuple[str, int], None]
-    """B_alpha: the ids of messages that are already delivered here, although no link is expected to bring them."""
+    """The ids of already delivered messages that the link's backlog may repeat unexpectedly (the paper's B_alpha)."""
 
 
 class PRC(SafeLinks):
@@ -119,7 +122,7 @@ class PRC(SafeLinks):
         """The neighbours whose link to this process is being made safe."""
         self._bursts: dict[ProcessId, Burst] = {}
         self._ahead: dict[ProcessId, dict[ProcessId, int]] = {}
-        """By neighbour, its message counts that exceeded this process's own when the link to it was opened."""
+        """By neighbour, its per-origin message counts that exceeded this process's own when their link opened."""
         self._expected: dict[MessageId, list[ProcessId]] = {}
         """By message that is delivered here, the neighbours from which a copy is still to come."""
 
@@ -127,7 +130,7 @@ class PRC(SafeLinks):
 
     @override
     def _arrived(self, sender: ProcessId, message: PathMessage) -> None:
-        """Deliver a message that no link is expected to bring, and tick off any other as a duplicate."""
+        """Deliver a message if no duplicate of it is expected. Otherwise record that this link's duplicate has come."""
         if sender not in self._in:
             return
         name = (message.origin, message.counter)
@@ -141,7 +144,8 @@ class PRC(SafeLinks):
                 return
         links = self._expected.get(name)
         if links is not None:
-            # This inlines `_came` to save a second look-up, since most arrivals are duplicates.
+            # Stop expecting the message from `sender`. This inlines `_came` to save a second look-up, since most
+            # arrivals are duplicates.
             if sender in links:
                 links.remove(sender)
                 if not links:
@@ -166,7 +170,7 @@ class PRC(SafeLinks):
         """A hook for `CPTCast`: `sender` has shown that it has the message `name`."""
 
     def _expect(self, name: MessageId, sender: ProcessId | None) -> None:
-        """Expect a new message from every incoming link but that of `sender`, and from links that are being made."""
+        """Expect a duplicate of a new message over every incoming link, open or opening, except that of `sender`."""
         links = [*self._in]
         if sender in self._in:
             links.remove(sender)
@@ -176,7 +180,7 @@ class PRC(SafeLinks):
             (incoming.before if incoming.since is None else incoming.since)[name] = None
 
     @override
-    def broadcast(self, message: PathMessage) -> None:  # type: ignore[override] # path stacks carry no others
+    def broadcast(self, message: PathMessage) -> None:  # type: ignore[override] # overlays carry only this type
         self._expect((message.origin, message.counter), None)
         super().broadcast(message)
 
@@ -255,18 +259,20 @@ class PRC(SafeLinks):
             self._at_opener(message)
 
     def _from_opener(self, message: Along) -> None:
-        """At the receiving end of a new link: answer alpha and start B_alpha, or answer pi and start B_pi."""
+        """Answer the first or third step (alpha, pi) of an incoming link's handshake, and start a buffer of ids."""
         opener = message.opener
         number = message.number
         incoming = self._incoming.get(opener)
         if message.kind == "alpha":
             latest = self._in.get(opener, -1) if incoming is None else incoming.number
             if opener not in self._membership.neighbours:
-                # The opener is not a neighbour yet, or no longer. Report a broken route, so that it tries again.
+                # The process that opens the link is not a neighbour yet, or no longer. Report a broken route, so that
+                # it tries again.
                 self._tell_broken(message)
                 return
             if latest >= number:
-                # This alpha was delayed, and belongs to an attempt that has since been abandoned.
+                # This start of a handshake (alpha) was delayed, and belongs to an attempt that has since been
+                # abandoned.
                 return
             self._forget_incoming(opener)
             self._incoming[opener] = Incoming(number, {})
@@ -276,7 +282,7 @@ class PRC(SafeLinks):
             self._along(Along("rho", number, opener, message.path[::-1]))
 
     def _at_opener(self, message: Along) -> None:
-        """At the sending end of a new link: answer beta with pi and start B_beta, or on rho send B_beta."""
+        """Advance an outgoing link's handshake: start to buffer messages after beta, and send the buffer after rho."""
         peer = message.path[0]
         opening = self._opening.get(peer)
         if opening is None or opening.number != message.number:
@@ -293,7 +299,7 @@ class PRC(SafeLinks):
         self._send_earlier(peer, messages)
 
     def _begins(self, sender: ProcessId, number: int, burst: int) -> None:
-        """Start to use the link from `sender`: all of B_pi will come over it, so each of those messages is expected."""
+        """Start to use the link from `sender`, and expect it to repeat the messages delivered late in its handshake."""
         incoming = self._incoming.get(sender)
         if incoming is None or incoming.number != number or incoming.since is None:
             return

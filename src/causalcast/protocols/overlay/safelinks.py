@@ -90,7 +90,7 @@ class Rows(Protocol):
     """The message counts of the long-silent origins. The host sends and saves them with the application's state."""
 
     def counts_from(self, peer: ProcessId) -> StagedCounts:
-        """Return the message counts that `peer` has sent with its state, as far as they exceed the archived ones."""
+        """Return the message counts that `peer` has sent in a state transfer, where they exceed the archived ones."""
 
     def prepare(self, peer: ProcessId) -> bool:
         """Start the state transfer to `peer` when its turn comes, and return whether `finish` may be called."""
@@ -102,14 +102,14 @@ class Rows(Protocol):
         """Stop the state transfer to `peer`, if one has begun."""
 
     def merge(self, peer: ProcessId, rows: bytes) -> bytes | None:
-        """Merge `rows` into the replicated state, or if they are empty the state that `peer` has transferred.
+        """Merge the encoded changes `rows` into the replicated state, or else the state that `peer` has transferred.
 
-        Returns the rows that have changed, or `None` if these are too many for a `Skip`.
+        Returns the resulting changes, or `None` if they are too large for one frame (`Skip`).
         """
 
 
 class Pace(Protocol):
-    """The host's congestion control. It sees the queues of its connections, and is told of those in the protocol."""
+    """The host's congestion control, which the protocol tells about the messages that it has queued for each peer."""
 
     def backlogged(self, peer: ProcessId) -> None:
         """Record a large backlog for `peer`. See `SafeLinks.withheld_bytes` and `SafeLinks.is_far_behind`."""
@@ -119,7 +119,7 @@ class Pace(Protocol):
 
 
 class RunPort(Protocol):
-    """What a host adds to its `Port` for *runs*: consecutive messages of the application that are handled together."""
+    """The operations that a host adds to its `Port` for *runs*: batches of consecutive application messages."""
 
     def send_run(self, destinations: Sequence[ProcessId], messages: list[PathMessage]) -> None:
         """Send all `messages`, in order, to each of `destinations`."""
@@ -194,7 +194,7 @@ class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=Tr
 
     counts: tuple[tuple[str, int], ...]
     rows: bytes = b""
-    """With a replicated state and on a safe link, the rows that the lost messages have changed at the sender."""
+    """With replicated state, the encoded state changes that stand in for the lost messages; only on a safe link."""
 
 
 class Opening(msgspec.Struct, eq=False, gc=False):
@@ -210,7 +210,7 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     buffer: list[PathMessage] | None = None
     """The messages delivered since the protocol began to buffer for this link; `None` before that."""
     gaps: tuple[tuple[str, int], ...] = ()
-    """The peer's last reported counts of the origins for which it lacked messages that are no longer kept here."""
+    """The peer's last reported message counts for the origins whose messages it lacks and this process has dropped."""
     stalls: int = 0
     """The number of consecutive answers in which the peer has made no progress on its gaps."""
     is_asked: bool = False
@@ -265,7 +265,7 @@ class SafeLinks(Dissemination):
         self.on_catch_up: Callable[[ProcessId, int], None] | None = None
         """Called with a peer and a number of messages, after that backlog was sent to the peer at once."""
         self._saved: dict[ProcessId, int] | None = None
-        """The message counts that were restored from disk, kept until this process is in a group."""
+        """The message counts that were restored from disk, held until this process is in a group."""
         self._searches = Search(port)
         self._max_size = BUFFER
         self._max_attempts = MAX_ATTEMPTS
@@ -276,7 +276,7 @@ class SafeLinks(Dissemination):
         self._opening: dict[ProcessId, Opening] = {}
         """The neighbours to which the link is not safe yet."""
         self._past: tuple[ProcessId, int, list[PathMessage]] | None = None
-        """During a join: the contact, how many `Past` messages it sends, and the ones received so far.
+        """During a join: the contact, how many earlier messages (`Past`) it will send, and the ones received so far.
 
         Only the complete list is free of gaps.
         """
@@ -323,7 +323,7 @@ class SafeLinks(Dissemination):
         return 0
 
     def withheld_counts(self) -> dict[ProcessId, int]:
-        """By peer, how many messages wait in the protocol for its safe link."""
+        """By peer, how many messages the protocol has queued for the link to that peer."""
         return {}
 
     def is_far_behind(self, peer: ProcessId) -> bool:
@@ -380,7 +380,7 @@ class SafeLinks(Dissemination):
         """Forward a batch of just delivered messages, and update the protocol's tables. Called only if `takes_runs`."""
 
     def _carries(self, sender: ProcessId) -> bool:
-        """Whether the link from `sender` is safe as far as is known at this end."""
+        """Whether the link from `sender` is safe (preserves causal order), as far as this end knows."""
         return True
 
     def _control(self, message: Along) -> None:
@@ -401,10 +401,10 @@ class SafeLinks(Dissemination):
         """Prepare for a link from `peer`, which is now sent this process's counts and will send all later messages."""
 
     def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
-        """Record that no message up to `end_of(origin)` is new from now on, and that none will come from `sender`."""
+        """Record that each origin's messages up to `end_of(origin)` were skipped, so none is expected from `sender`."""
 
     def _at_once(self, peer: ProcessId) -> None:
-        """Record that the links to and from `peer` are safe at once, because one of the two has no messages."""
+        """Mark the links to and from `peer` as safe without a handshake, because one of the two has no messages yet."""
 
     def _catch_up(
         self, peer: ProcessId, number: int, messages: list[PathMessage], counts: tuple[tuple[str, int], ...]
@@ -530,7 +530,7 @@ class SafeLinks(Dissemination):
                 self._found(message)
 
     def _take_over(self, sender: ProcessId, message: WireMessage) -> None:
-        """Handle a frame with counts or messages that this process adopts without delivering: a join's, or a skip's."""
+        """Adopt message counts or earlier messages without delivering them, during a join or to skip lost messages."""
         match message:
             case State(counts, dormant, due):
                 if not self._membership.member and sender in self._safe:
@@ -540,8 +540,8 @@ class SafeLinks(Dissemination):
             case Past(past):
                 self._inherit(sender, past)
             case Skip(counts, rows):
-                # Changed rows are valid only after all messages that the link has carried before, so the link must be
-                # safe.
+                # Changes of the replicated state are valid only after all messages that the link has carried before, so
+                # apply them only from a safe link.
                 if not rows or self._carries(sender):
                     self._skip(sender, counts, rows)
             case _:
@@ -726,7 +726,7 @@ class SafeLinks(Dissemination):
             self._reconcile_archives(sender, opening, is_giver=rest.messages >= answer.messages)
 
     def _reconcile_archives(self, peer: ProcessId, opening: Opening, *, is_giver: bool) -> None:
-        """Send the replicated state to `peer`, whose archived counts differ, or wait for its state. Then ask again."""
+        """Send `peer` the replicated state, or await its state, because their archived message counts differ."""
         assert self._rows is not None
         opening.gaps = ()
         opening.stalls += 1
@@ -746,7 +746,7 @@ class SafeLinks(Dissemination):
         self._port.set_timer(after_ns, (LINK_TIMER, peer))
 
     def _send_lacking(self, sender: ProcessId, opening: Opening, counts: tuple[tuple[str, int], ...]) -> None:
-        """Send `sender` the messages beyond its `counts`, which makes the link safe. At a gap, ask again or skip."""
+        """Make the link safe by sending `sender` the messages beyond its `counts`. If some are gone, retry or skip."""
         messages, gaps = self._ledger.lacking(counts)
         if gaps:
             theirs = dict(counts)
@@ -761,7 +761,8 @@ class SafeLinks(Dissemination):
                 self._ask_again(sender, opening, after_ns=GAP_NS)
                 return
             if self._rows is not None:
-                # The rows have the effects of the kept messages too, so these must not be applied again.
+                # The transferred state already includes the effects of the retained messages, so the peer must skip
+                # these messages too.
                 gaps = list((dict(gaps) | {each.origin: each.counter for each in messages}).items())
                 messages = []
                 self._rows.finish(sender)
@@ -798,13 +799,15 @@ class SafeLinks(Dissemination):
         if self._rows is not None and not rows:
             assert isinstance(ledger, ArchivingLedger)
             staged = self._rows.counts_from(sender)
-            # Many counts go straight into the archive. Only the active origins among them are handled one by one.
+            # Put a large number of message counts straight into the archive, and handle only the active origins among
+            # them one by one.
             bulk = staged if len(staged) > LISTED_ORIGINS else None
             origins = staged.origins() if bulk is None else ledger.listed()
             ends = {origin: staged.count(origin) for origin in origins} | ends
         lost = {origin: end for origin, end in sorted(ends.items()) if end > ledger.count(origin)}
         gaps = tuple(Gap(origin, ledger.count(origin) + 1, end) for origin, end in lost.items())
-        # Merge even without a gap: that changes no row, but frees the state that the peer has transferred.
+        # Merge the peer's transferred state even if no message was lost. That changes no data, but frees the transfer's
+        # memory.
         changed = b"" if self._rows is None else self._rows.merge(sender, rows)
         if bulk is not None:
             gaps = tuple(chain(gaps, bulk.commit(unreported=ends)))
@@ -818,13 +821,13 @@ class SafeLinks(Dissemination):
                 if changed is not None:
                     self._behind(peer, Skip(tuple(lost.items()), changed))
                 else:
-                    # The changes are too large for a `Skip`, and later messages must not overtake them. So reopen the
-                    # link with a full state transfer.
+                    # The state changes are too large for one frame (`Skip`), and later messages must not overtake them.
+                    # So reopen the link with a full state transfer.
                     self._reopen(peer)
         self._skipped(
             sender, lambda origin: ends.get(origin, 0) if bulk is None or origin in ends else bulk.count(origin)
         )
-        # Restart each handshake that buffers messages, since its buffer cannot represent the gap.
+        # Restart each link handshake that buffers messages, since its buffer cannot represent skipped messages.
         for peer in [peer for peer, opening in self._opening.items() if gaps and opening.buffer is not None]:
             self._attempt(peer)
 
@@ -875,7 +878,7 @@ class SafeLinks(Dissemination):
         return self._ledger.kept_count
 
     def counts_at(self, position: int) -> tuple[tuple[str, int], ...]:
-        """Return the message counts at an earlier `position`, or nothing unless all later messages are still kept."""
+        """Return the message counts at an earlier `position`, or nothing if a later message is no longer retained."""
         return self._ledger.counts_at(position)
 
     def active_counts(self) -> tuple[tuple[str, int], ...]:

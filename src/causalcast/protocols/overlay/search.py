@@ -81,7 +81,7 @@ class Search:
     def __init__(self, port: Port) -> None:
         self._port = port
         self.traversals: dict[tuple[ProcessId, int], dict[ProcessId, tuple[ProcessId, ...]]] = {}
-        """By opener and number of a route search, the path from each end of the new link to this process."""
+        """For each route search, by initiator and number, the path from each end of the new link to this process."""
         self._forgetting: list[tuple[ProcessId, int]] | None = None
         """The route searches to forget when the expiry timer fires; `None` while that timer is not set."""
 
@@ -97,7 +97,7 @@ class Search:
         return self.seek(Seek(opener, number, target, FLOOD_HOPS if floods else _hops(len(safe)), ()), None, safe)
 
     def seek(self, message: Seek, sender: ProcessId | None, safe: Collection[ProcessId]) -> Found | None:
-        """Record and forward a search probe. A completed route is sent to the link's opener, or returned there."""
+        """Record and forward a probe of a route search. Pass a completed route to the process that opens the link."""
         me = self._port.name
         path = (*message.path, me)
         end = path[0]

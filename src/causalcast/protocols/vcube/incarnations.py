@@ -26,12 +26,12 @@ def column_of(slot: int, epoch: int) -> int:
 
 
 def first_notice(epoch: int) -> int:
-    """Return the base from which `epoch` numbers its subscription notices, so that they override earlier epochs'."""
+    """Return the number from which the incarnation `epoch` counts its subscription notices, above earlier ones'."""
     return epoch >> SUFFIX_BITS << NOTICE_BITS
 
 
 def is_notice(number: int) -> bool:
-    """Return whether the subscription change `number` comes from a notice, and not from the start of an epoch."""
+    """Return whether the subscription change `number` was announced, rather than implied by a member's restart."""
     return number % (1 << NOTICE_BITS) > 0
 
 
@@ -59,7 +59,7 @@ def columns_of(roster: Roster) -> Columns:
 
 
 class Counters(dict[int, int]):
-    """A counter for each publisher, keyed by its column. A missing entry reads as 0."""
+    """A counter for each publisher, by the publisher's integer key (column). A missing entry reads as 0."""
 
     __slots__ = ()
 

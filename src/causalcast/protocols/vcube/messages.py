@@ -30,7 +30,7 @@ NUMBER_LIMIT: Final = 1 << 63
 """The exclusive upper bound of counters and notice numbers."""
 
 UNASKED: Final = NUMBER_LIMIT - 1
-"""The `change` of an unsolicited `Aware`, which invites the receiver to request missed publications."""
+"""A reserved number that marks an unsolicited `Aware` message, which invites a request for missed publications."""
 
 _payload_of: Final = attrgetter("payload")
 
@@ -45,7 +45,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
     counter: int
     """The publication's number among those of its publisher on the topic."""
     past: tuple[int, ...]
-    """The causal barrier, which lists the direct dependencies as publisher column, counter, column, counter, ..."""
+    """The direct dependencies (causal barrier), as flattened pairs of publisher key and counter."""
     payload: bytes
     earlier: tuple[Publication, ...] = ()
     """The publisher's preceding publications that are batched with this publication."""
@@ -74,12 +74,12 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
     @cached_property
     def pairs(self) -> tuple[tuple[int, int], ...]:
-        """The publication's direct dependencies, as pairs of publisher column and counter."""
+        """The publication's direct dependencies, as pairs of publisher key and counter."""
         return tuple(zip(self.past[::2], self.counters, strict=True))
 
     @cached_property
     def positions(self) -> dict[int, int]:
-        """By publisher column, the index of its first entry among the direct dependencies in `pairs`."""
+        """By publisher key, the index of the publisher's first entry in the list of direct dependencies (`pairs`)."""
         return {column: position for position, (column, _) in reversed(tuple(enumerate(self.pairs)))}
 
     @cached_property
@@ -98,7 +98,7 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
     @cached_property
     def look_up(self) -> Callable[[Mapping[int, int]], tuple[int, ...]]:
-        """A function that picks, from counters by column, the entries that correspond to `later_ones`."""
+        """A function that picks, from counters by publisher, the ones to compare with the dependencies `later_ones`."""
         named = [column for column, counter in self.pairs if counter != 1 or column > SLOT_MASK]
         if len(named) > 1:
             return cast("Callable[[Mapping[int, int]], tuple[int, ...]]", itemgetter(*named))
@@ -140,7 +140,7 @@ class Notice(WireMessage, frozen=True, array_like=True, gc=False, tag=44):
     number: int
     """The origin's sequence number for the notice. It identifies the broadcast, and orders subscription changes."""
     missing: tuple[int, ...]
-    """In an ASK, the slots of the members that may not know that the origin subscribes.
+    """In a query for counters (ASK), the slots of the members that may not know that the origin subscribes.
 
     These members do not answer for themselves. If there are any, every member answers with all its delivery counters.
     """
@@ -155,11 +155,15 @@ class Ack(WireMessage, frozen=True, array_like=True, gc=False, tag=45):
     number: int
     """Identifies the acknowledged broadcast, together with `kind` and `origin`."""
     found: tuple[int, ...]
-    """The answers. For a SUB: slot, number of its last change, 1 if subscribed, ... For an ASK: column, counter."""
+    """The subtree's answers, as a flat list of integers.
+
+    For a subscription (SUB), each answer is a member's slot, the number of its last subscription change, and 1 if it
+    subscribes. For a query (ASK), each answer is a publisher's key and its counter.
+    """
     missing: tuple[int, ...]
     """The slots of the members in the subtree whose acknowledgement was not waited for."""
     waiting: tuple[Publication, ...]
-    """In the answer to an ASK, the publications that members of the subtree have received and not delivered.
+    """In the answer to a query (ASK), the publications that members of the subtree have received and not delivered.
 
     For a PUB: a later or different publication that a subscriber has, without its content. See `recovery.reuse`.
     """
@@ -190,13 +194,13 @@ class Since(WireMessage, frozen=True, array_like=True, gc=False, tag=55):
     change: int
     """Number of the sender's last change of its subscription."""
     last: tuple[int, ...]
-    """Column, counter, ...: up to where each publisher's publications are delivered or predate the subscription."""
+    """The counter up to which the sender needs no publications of each publisher, as flattened (key, counter) pairs."""
     words: tuple[int, ...]
-    """All subscription states that the sender knows: slot, number of the last change, 1 if subscribed, ..."""
+    """The subscriptions that the sender knows, as flattened triples: member slot, change number, 1 if subscribed."""
     is_stalled: bool = False
-    """Whether the sender waits for a missing cause, and so must also learn what the receiver has never had."""
+    """Whether the sender waits for a missing cause, so the answer must also list publications the receiver missed."""
     held_back: tuple[tuple[int, int, int], ...] = ()
-    """The sender's undelivered publications beyond `last`, as ranges: column, first counter, last counter."""
+    """The publications that the sender has received but not delivered, as (publisher key, first, last counter)."""
     can_ask_again: bool = False
     """Whether the sender asks many members at once, and prefers to fetch a long answer later from one of them."""
 
@@ -211,13 +215,16 @@ class Aware(WireMessage, frozen=True, array_like=True, gc=False, tag=56):
 
     topic: str
     change: int
-    """The subscription change number of the `Since` that is answered, or `UNASKED` for an unsolicited message."""
+    """The subscription change number in the request that is answered, or `UNASKED` for an unsolicited message."""
     lost: tuple[int, ...]
-    """Column, counter, ...: up to where the subscriber must skip each publisher's publications. See `lost_to`."""
+    """The counter up to which the subscriber must skip each publisher, as flattened (key, counter) pairs.
+
+    See `lost_to`.
+    """
     words: tuple[int, ...]
     """All subscription states that the sender knows, its own included."""
     ahead: tuple[int, ...] | None = None
-    """Column, counter, ...: the sender's delivery counters that exceed the ones that the subscriber reported."""
+    """The sender's delivery counters that exceed the subscriber's, as flattened pairs of publisher key and counter."""
 
 
 class Missed(WireMessage, frozen=True, array_like=True, gc=False, tag=57):
@@ -263,7 +270,7 @@ def check_slots(slots: tuple[int, ...], roster: Roster) -> None:
 
 
 def check_entries(numbers: tuple[int, ...], size: int, roster: Roster) -> None:
-    """Raise `ProtocolViolationError` unless `numbers` are entries of `size` numbers that each begin with a member."""
+    """Raise `ProtocolViolationError` unless `numbers` splits into tuples of `size` that each start with a member."""
     if len(numbers) % size:
         raise ProtocolViolationError(f"{numbers} say nothing of members")
     check_slots(numbers[::size] if size == 3 else tuple(column & SLOT_MASK for column in numbers[::2]), roster)
@@ -290,7 +297,7 @@ class PublicationKeys(NamedTuple):
     column: int
     """The integer that identifies the publisher's incarnation: its suffix and its slot."""
     dot: tuple[int, int]
-    """The publisher's column and the publication's counter."""
+    """The publisher's integer key (column) and the publication's counter, which together identify the publication."""
     key: tuple[int, int, int, str]
     """The key of the publication's broadcast in the table of unacknowledged broadcasts."""
     chained: int
@@ -345,7 +352,7 @@ def _check_barrier(publication: Publication, roster: Roster) -> int:
 
 
 def check_ack(ack: Ack, roster: Roster) -> int:
-    """Validate `ack` and return the column of the broadcast's source. Raises `ProtocolViolationError` if malformed."""
+    """Validate `ack` and return the integer key of the broadcast's source. Raises `ProtocolViolationError`."""
     check_number(ack.number)
     check_topic(ack.topic)
     has_news = ack.found or ack.missing or ack.waiting

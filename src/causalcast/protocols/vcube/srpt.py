@@ -51,13 +51,13 @@ from causalcast.protocols.vcube.topology.membership import VCube
 
 
 class Routed(WireMessage, frozen=True, array_like=True, gc=False, tag=54):
-    """A PUB, SUB or UNS on its way to the root, down the tree, or from a broker to its subscriber."""
+    """A publication or subscription change on its way to the root, down the tree, or from a broker to a subscriber."""
 
     kind: int
     origin: str
     topic: str
     counter: int
-    """In a PUB: its number among those of its publisher on the topic."""
+    """For a publication, its sequence number among its publisher's publications on the topic."""
     link: int
     """The message's number on the link that it comes over, counted for each topic."""
     payload: bytes
@@ -103,8 +103,9 @@ class TreeTopic:
         self.queued: dict[tuple[int, int], Routed] = {}
         """By sender and link sequence number, the messages that arrived out of order."""
         self.unacked: dict[tuple[int, int], list[int]] = {}
-        """By child and link number, a message's count of unacknowledged copies, its parent and the parent's number.
+        """The messages that await a child's acknowledgement, by child and sequence number on the link.
 
+        Each value lists the count of unacknowledged copies, the parent, and the sequence number on the parent's link.
         All copies of one message share the list.
         """
 
@@ -333,7 +334,7 @@ class SRPT(Dissemination):
             self._send(low.bit_length() - 1, routed, topic)
 
     def _local(self, routed: Routed, topic: TreeTopic) -> None:
-        """Deliver a publication to this process's application, or complete its own SUB or UNS."""
+        """Deliver a publication to this process's application, or complete its own subscription or unsubscription."""
         own = routed.origin == self._membership.name
         if routed.kind == PUB:
             if topic.own and not own:

@@ -32,13 +32,13 @@ from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 
 class CausalCopy(TreeCopy, frozen=True, array_like=True, gc=False, tag=52):
-    """A copy of a message with the vector entries that changed."""
+    """A message on its way down a tree, with the vector clock entries that changed since its source's last one."""
 
     message: CausalMessage
 
 
 class TaggedCopy(TreeCopy, frozen=True, array_like=True, gc=False, tag=53):
-    """A copy of a message with its dot and context, or of a phantom."""
+    """A message on its way down a tree, with its causal tag, or a phantom (a payload-free acknowledgement)."""
 
     message: TaggedMessage | Phantom
 

@@ -186,7 +186,7 @@ OF_PARTS: Final = {
     "_keeps_all_until": ("spares", "keeps_all_until"),
     "borrowed": ("borrowing", "topics"),
 }
-"""The fields of `PubSubState` that belong to a part of `VCubePS`, each with that part and its attribute."""
+"""The stored fields that belong to a component of `VCubePS`, each with that component and its attribute's name."""
 
 
 def _packed(members: int) -> bytes:
@@ -223,7 +223,7 @@ def _read_topic(topic: PubSubTopic) -> StoredAttributes:
 
 
 def _by_column(stored: list[Any] | dict[int, Any]) -> dict[int, Any]:
-    """Return `stored` as a dictionary by publisher column. Release 0.5.0 stored a list by slot."""
+    """Return `stored` as a dictionary by publisher key. Release 0.5.0 stored a list by member slot."""
     return stored if isinstance(stored, dict) else {slot: each for slot, each in enumerate(stored) if each}
 
 

@@ -92,14 +92,14 @@ class PubSubTopic:
         "waits",
     )
 
-    def __init__(self, name: str, view: int | None = None) -> None:  # noqa: PLR0915 - one for each field
+    def __init__(self, name: str, view: int | None = None) -> None:  # noqa: PLR0915 one statement for each field
         """Create the topic. With a `view`, the process subscribes from the start, together with that set of members."""
         self.name = name
         self.stage = Stage.OUT if view is None else Stage.IN
         self.view = view or 0
         """The bit set of the subscribers that this process knows of."""
         self.viewing = view is not None
-        """Whether this process tracks the subscribers: from its SUB until it has nothing to forward after its UNS."""
+        """Whether this process tracks the subscribers: from subscribing until it has left and forwards nothing."""
         self.member = view is not None
         """Whether this process's last announced change was a subscription, and not an unsubscription."""
         self.changes: dict[int, int] = {}
@@ -113,11 +113,11 @@ class PubSubTopic:
         See also `reach`.
         """
         self._begun = 0
-        """The bit set of the initial members whose `last` is not 0, to check many first publications in one step."""
+        """The bit set of the initial members with a delivered publication, to check many dependencies in one step."""
         self.kept: dict[int, Publication] = {}
-        """By publisher, its latest batch. Earlier ones have reached everyone, or it would not have published again."""
+        """Each publisher's latest batch. Its earlier batches have reached everyone, or it would not have sent this."""
         self.fingerprints: dict[int, tuple[int, bytes]] = {}
-        """By publisher, the `Publication.fingerprint` of its latest batch that is no longer kept. See `reuse`."""
+        """By publisher, a digest of its latest batch after that batch was dropped, to detect reused numbers."""
         self.retained: list[Publication] = []
         """The latest received and own publications, kept for retransmission.
 
@@ -128,33 +128,36 @@ class PubSubTopic:
         self.retained_bytes = 0
         """The approximate memory, in bytes, of all publications that are kept for retransmission."""
         self.retained_in: list[int] = []
-        """The period in which each entry of `retained` arrived, except for the current period's. See `expiry`."""
+        """The period in which each retained batch arrived, for expiry. Batches of the current period have no entry."""
         self.unretained: dict[int, tuple[int, int]] = {}
-        """By publisher whose latest batch is in `kept` but no longer in `retained`: its counter, and since when."""
+        """By publisher whose latest batch has left the retransmission buffer: its counter, and the period of that."""
         self.left_for = 0
         """How many periods have ended since this process unsubscribed from the topic."""
         self.forgotten = Counters()
         """By publisher, the counter of the last publication that was dropped from the retransmission buffer."""
         self.unsendable: dict[int, int] = {}
-        """By publisher, the last counter that was skipped here, or that a dropped publication directly depends on."""
+        """By publisher, the highest counter that this process has skipped, or that a dropped publication depends on."""
         self.unaware: dict[int, int] = {}
         """By subscriber slot, the bit set of the members that may not know of its subscription.
 
         The subscription did not wait for these members. They are sent publications, but not relied on to forward them.
         """
         self.untold = 0
-        """The members that have learnt of this subscription since this process's last ASK listed them as unaware."""
+        """The members that have learnt of this process's subscription since its last query listed them as unaware."""
         self.bypassed = 0
-        """The members that this process did not wait for in its latest own broadcast, or in one made as heir since."""
+        """The members whose acknowledgement this process did not wait for in its latest own broadcast.
+
+        It includes the members skipped in later broadcasts on behalf of a suspected publisher.
+        """
         self.asked: dict[int, int] = {}
-        """By subscriber slot, the number of the last ASK that listed the members unaware of its subscription."""
+        """By subscriber slot, the number of its last query (ASK) that listed members unaware of its subscription."""
         self.asking = 0
         """The number of this process's latest query for the publishers' counters (ASK), whose answers it awaits."""
         self.finished: dict[int, int] = {}
         """By suspected publisher, the counter up to which this process has broadcast its publications on its behalf."""
         self._barrier: dict[ProcessId, int] = {}
         self._taken: list[Tag] = []
-        """The tags of consumed publications that are not yet merged into `_barrier`, at most about one per member."""
+        """The tags of consumed publications not yet merged into the causal barrier, at most about one per member."""
         self.waiting: dict[tuple[int, int], list[Publication]] = {}
         """By the column and counter of a missing cause, the publications that wait for it."""
         self.waits: set[tuple[int, int]] = set()
@@ -167,7 +170,7 @@ class PubSubTopic:
         self.early: dict[tuple[int, int], Publication] = {}
         """The publications that arrived before this process's subscription was complete."""
         self.joining: dict[int, dict[int, int]] = {}
-        """By slot of a member that is between its SUB and its ASK, the counters delivered here since that SUB."""
+        """By slot of a member whose subscription is in progress, the counters delivered here since it began."""
         self.queue: deque[Operation] = deque()
         self.busy = False
         """Whether an own broadcast to this topic is unacknowledged, so that the next one must wait."""
@@ -206,7 +209,7 @@ class PubSubTopic:
         self._firsts = None
 
     def may_have_carried(self, slot: int, epoch_start: int) -> bool:
-        """Return whether the member at `slot` may have had publications of this topic in its links.
+        """Return whether the member at `slot` may have had publications of this topic queued for sending.
 
         `epoch_start` is the `first_notice` of its successor, or 0. The successor's subscription state may have
         overwritten the member's own.
@@ -232,7 +235,7 @@ class PubSubTopic:
         self._firsts = None
 
     def words(self) -> tuple[int, ...]:
-        """Return all known subscription states: slot, number of the last change, 1 if subscribed, ..."""
+        """Return the known subscriptions as flattened triples: member slot, change number, 1 if subscribed."""
         return tuple(each for slot, number in self.changes.items() for each in (slot, number, self.view >> slot & 1))
 
     def begin(self, slot: int) -> None:
@@ -297,17 +300,17 @@ class PubSubTopic:
 
     @property
     def holds_nothing(self) -> bool:
-        """Whether a delivery can unblock no publication, and no other member's subscription needs a record of it."""
+        """Whether no publication waits for a cause and no subscription is in progress, so deliveries are simple."""
         return not (self.waiting or self.waits or self.aside or self.joining or self.unaware)
 
     def reach(self, column: int, counter: int) -> None:
-        """Record that the publications of `column` up to `counter` are delivered or predate the subscription."""
+        """Record that the publisher `column` is delivered up to `counter`, or that this predates the subscription."""
         self.last[column] = counter
         if column <= SLOT_MASK:
             self._begun |= 1 << column
 
     def retain(self, publication: Publication, columns: dict[ProcessId, int], *, keeps_all: bool = False) -> None:
-        """Keep `publication` for retransmission to late subscribers. With `keeps_all`, `RETAINED` does not apply."""
+        """Keep `publication` for retransmission to late subscribers. `keeps_all` lifts the limit on their number."""
         retained = self.retained
         retained.append(publication)
         self.retained_earlier += len(publication.earlier)
@@ -323,7 +326,7 @@ class PubSubTopic:
 
     @property
     def retains_many(self) -> bool:
-        """Whether more than `RETAINED` publications are retained."""
+        """Whether the retransmission buffer exceeds its normal limit of `RETAINED` publications."""
         return len(self.retained) + self.retained_earlier > RETAINED
 
     def forget(self, columns: dict[ProcessId, int]) -> None:
@@ -350,7 +353,7 @@ class PubSubTopic:
         del self.retained_in[:count]
 
     def delivered(self) -> tuple[int, ...]:
-        """Column, counter, ...: up to where publications are delivered, or were before the subscription."""
+        """Return the counter up to which no publications of each publisher are needed, as flat (key, counter) pairs."""
         return tuple(each for entry in sorted(self.last.items()) for each in entry)
 
     def lost_to(
@@ -373,7 +376,8 @@ class PubSubTopic:
         while skipped := [each for each in unsettled if each.counter <= lost[columns[each.origin]]]:
             unsettled = [each for each in unsettled if each.counter > lost[columns[each.origin]]]
             _add_barriers(lost, skipped)
-        # Of a publication that is not delivered here, this process does not know all causes.
+        # Limit each counter to the publications delivered here, since this process does not know all causes of later
+        # ones.
         return {
             column: min(counter, self.last[column]) for column, counter in lost.items() if counter and self.last[column]
         }
@@ -392,7 +396,7 @@ class PubSubTopic:
                 self.reach(column, counter)
 
     def set_aside(self, column: int, counter: int, columns: dict[ProcessId, int]) -> list[tuple[int, int]]:
-        """Set aside the publications that wait for a cause that seems lost, and return their columns and counters."""
+        """Set aside the publications whose cause seems lost, and return their publisher keys and counters."""
         waiting = self.waiting.pop((column, counter))
         moved = {(columns[each.origin], each.counter): each for each in waiting}
         self.aside.setdefault((column, counter), {}).update(moved)
@@ -404,7 +408,7 @@ class PubSubTopic:
     ) -> Iterator[Publication]:
         """Yield the waiting publications in `ready` that can be delivered, and the ones that they unblock.
 
-        Each is paired with the publisher column of the cause that it waited for.
+        Each is paired with the publisher key (column) of the cause that it waited for.
         """
         for each, came in ready:
             missing = self._missing(each, each.positions[came] + 1)
@@ -460,7 +464,7 @@ class PubSubTopic:
         return None
 
     def started(self, before: Iterable[tuple[int, int]]) -> list[Publication]:
-        """Complete the subscription at the counters `before`, and return the later publications that arrived early."""
+        """Complete the subscription, skipping up to the counters `before`. Return the later publications received."""
         self._pass_over(before)
         early = self.early
         self.early = {}
@@ -475,7 +479,7 @@ class PubSubTopic:
         self.repair = Repair()
 
     def held_back(self) -> tuple[tuple[int, int, int], ...]:
-        """Return the publications that wait for a cause or are set aside, as ranges: column, first and last counter."""
+        """Return the publications that wait for a missing cause, as ranges: publisher key, first and last counter."""
         ranges: list[tuple[int, int, int]] = []
         for column, counter in sorted(self.waits.union(*self.aside.values())):
             goes_on = ranges and ranges[-1][0] == column and ranges[-1][2] == counter - 1

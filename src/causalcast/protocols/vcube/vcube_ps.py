@@ -175,7 +175,7 @@ class VCubePS(Dissemination):
         self.tally = PubSubTally(self.waves.sent)
         self._notices = 0
         self._asked: dict[int, int] = {}
-        """By slot, the number of the last ASK that was answered. A repeated SUB with a lower number is obsolete."""
+        """By member slot, the number of its last answered query. A repeated subscription below it is obsolete."""
         self._running = False
         self.table = TopicTable(self, membership)
         self.retention = Retention(self, membership)
@@ -259,7 +259,7 @@ class VCubePS(Dissemination):
         return Inventory(self.table.topics, self.table.left, self._membership)
 
     def has_subscription(self, name: str) -> bool:
-        """Whether the subscription to `name` is asked for, or has yet to end."""
+        """Whether the application has requested a subscription to the topic `name`, or that subscription is ending."""
         topic = self.table.topics.get(name)
         if topic is None:
             return not name and name not in self.table.left
@@ -299,7 +299,7 @@ class VCubePS(Dissemination):
         self.enter(topic)
 
     def enter(self, topic: PubSubTopic) -> None:
-        """Begin to subscribe to `topic`, unless that is done or asked for."""
+        """Queue a subscription to `topic`, unless this process already subscribes or has requested to."""
         if not topic.intended:
             topic.queue.append(SUB)
             self._next(topic)
@@ -312,7 +312,7 @@ class VCubePS(Dissemination):
             self.leave(topic)
 
     def leave(self, topic: PubSubTopic) -> None:
-        """Begin to unsubscribe from `topic`, if it is subscribed or asked for."""
+        """Queue an unsubscription from `topic`, if this process subscribes or has requested to."""
         if not topic.intended:
             return
         topic.queue.append(UNS)
@@ -322,7 +322,10 @@ class VCubePS(Dissemination):
         self._next(topic)
 
     def publish(self, name: str, payload: bytes) -> Tag:
-        """Publish `payload` (PUBLISH). Raises `TopicError`, or as printed `NotAMemberError` if not subscribed."""
+        """Publish `payload` (PUBLISH). Raises `TopicError`.
+
+        In the paper's mode, it raises `NotAMemberError` without a subscription.
+        """
         topic = self.table.get(name)
         if topic is None or not topic.intended or self.borrowing.topics.get(name, CLAIMED) != CLAIMED:
             topic = self.borrowing.borrow(name)
@@ -359,7 +362,10 @@ class VCubePS(Dissemination):
         return [*chain_of_tags(self.origin, first, most, self._membership.roster)] if topic.queue else []
 
     def publish_run(self, name: str, payloads: list[bytes]) -> None:
-        """Publish all `payloads` to `name` in order. Nothing may have been consumed or published since `next_tags`."""
+        """Publish `payloads` to the topic `name` in order, with the tags that `next_tags` has reserved.
+
+        Nothing may have been consumed or published since that call.
+        """
         topic = self.table.topics[name]
         self.table.agenda.touch(topic)
         before = topic.last[self.column]
@@ -437,7 +443,11 @@ class VCubePS(Dissemination):
         self._notify(ASK, topic, self._notices, tuple(members_of(missing)) if missing else ())
 
     def _own_ended(self, wave: Wave, topic: PubSubTopic) -> None:
-        """Continue after an own broadcast is acknowledged: send ASK after SUB, complete after ASK, or dequeue."""
+        """Take the next step after an own broadcast is acknowledged.
+
+        A subscription (SUB) is followed by a query for counters (ASK), whose answers complete it. Any other broadcast
+        is followed by the next queued operation.
+        """
         kind, _, number, _ = wave.key
         own = self._membership.slot
         missing = wave.missing & ~(1 << own)
@@ -478,7 +488,8 @@ class VCubePS(Dissemination):
         for publication in (wave.waiting or {}).values():
             topic.early.setdefault(check_publication(publication, roster).dot, publication)
         arrived = topic.started((wave.found or {}).items())
-        # From now on, a reported gap may reveal the numbers of the own publications to other members.
+        # From now on, this process may reveal its own sequence numbers to other members when it reports lost
+        # publications.
         self.reuse.makes_known(topic, topic.last[self.column])
         if topic.name in self.borrowing.topics:
             self.borrowing.subscribed(topic)
@@ -539,7 +550,7 @@ class VCubePS(Dissemination):
             self.catch_up.look_for_lost(topic)
 
     def _notice(self, notice: Notice, peer: int) -> None:
-        """Record another process's SUB, UNS or ASK, and send it on with this process's answer."""
+        """Record another process's subscription, unsubscription or query, and forward it with this process's answer."""
         slot = slot_of(notice.origin, self._membership.roster)
         check_topic(notice.topic)
         check_number(notice.number)
@@ -574,8 +585,8 @@ class VCubePS(Dissemination):
         """Record that the member `slot` subscribes, and add this process's own subscription state to `found`."""
         if topic.viewing:
             topic.changed(slot, number, True)
-        # Nobody answers for an earlier incarnation, so with `repairs` each member answers with all its delivery
-        # counters, and needs no record of the deliveries since the SUB.
+        # A publisher's earlier incarnation cannot answer the subscriber's query. So with `repairs`, each member answers
+        # with all its delivery counters, and needs no record of the deliveries since the subscription began.
         if not self.repairer.is_on and number > self._asked.get(slot, 0) and self._membership.correct >> slot & 1:
             topic.joining[slot] = {}
         found[self._membership.slot] = topic.change << 1 | topic.member
@@ -588,7 +599,7 @@ class VCubePS(Dissemination):
         found: dict[int, int],
         waiting: dict[tuple[int, int], Publication],
     ) -> None:
-        """Answer the ASK of `slot`: add publishers' counters to `found`, and undelivered publications to `waiting`."""
+        """Answer a new subscriber's query: add counters to `found`, and undelivered publications to `waiting`."""
         own = self._membership.slot
         since = topic.joining.pop(slot, None)
         if topic.viewing and ask.number > max(topic.asked.get(slot, 0), topic.changes.get(slot, 0)):
@@ -684,7 +695,8 @@ class VCubePS(Dissemination):
         self.table.agenda.touch(topic)
         if wave.height == self._membership.dimension:
             if kind == PUB and self.repairer.is_on:
-                # A member that has the latest own wave notices by itself if it lacks an earlier one.
+                # A member that has this process's latest broadcast notices by itself if it lacks an earlier one, so
+                # only the members that the latest one skipped are remembered.
                 earlier = 0 if column == self.column else topic.bypassed
                 topic.bypassed = earlier | wave.missing & ~(1 << self._membership.slot)
             if column == (self.column if kind == PUB else self._membership.slot):
@@ -712,7 +724,7 @@ class VCubePS(Dissemination):
     def spread_publication(
         self, publication: Publication, keys: PublicationKeys, parent: int | None, height: int
     ) -> None:
-        """Record a publication that has come, and send it on into `height` clusters."""
+        """Record a received publication, and forward it into this process's first `height` hypercube clusters."""
         topic = self.table.get(publication.topic)
         if topic is None or not topic.viewing:
             self.tally.false_positives += 1
@@ -813,5 +825,5 @@ class VCubePS(Dissemination):
         self.subscribe("")
 
     def send_to(self, slot: int, message: Handover | Since | Aware | Missed) -> None:
-        """Send a message of `recovery` to one member."""
+        """Send the member at `slot` a message that serves to recover missed publications."""
         self._port.send((self._membership.roster.names[slot],), message)

@@ -166,7 +166,7 @@ class _StagedBucket(NamedTuple):
 class StagedCounts:
     """Higher message counts from another member's archive, held back until that member's state is merged.
 
-    The application's rows and the counts must change in one step. So each bucket is compared and merged into a copy
+    The replicated state and the counts must change in one step. So each bucket is compared and merged into a copy
     when it arrives, and `commit` only puts the copies in place.
     """
 

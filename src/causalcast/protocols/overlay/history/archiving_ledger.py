@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.overlay.history.archive import CountArchive
 
 LISTED_ORIGINS: Final = 1024
-"""The most origins that one gap may mark as active. Beyond it, their counts go directly into the archive."""
+"""The most origins that a skip over lost messages may mark as active. Beyond it, their counts go into the archive."""
 
 
 class ArchivingLedger(Ledger):
@@ -56,18 +56,18 @@ class ArchivingLedger(Ledger):
         return tuple(each for each in self.archive.items() if not self._is_active(each[0]))
 
     def listed(self, also: Iterable[ProcessId] = ()) -> dict[ProcessId, int]:
-        """Return the message counts of the origins `also`, and of all that are active or may have a kept message."""
+        """Return the message counts of the origins `also`, and of all that are active or may have messages buffered."""
         owner = [self._held[0].origin] if self._held else []
         return {origin: self.count(origin) for origin in (*self._old, *self.recent, *owner, *also)}
 
     def completed(self, listed: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Extend the counts that a peer has `listed` with archived ones, given that its summary of the rest matches."""
+        """Complete a peer's partial message counts, `listed`, from the own archive, whose digest the peer's matches."""
         theirs = dict(listed)
         rest = ((origin, self.archive.count(origin)) for origin in self.listed() if origin not in theirs)
         return (*theirs.items(), *rest)
 
     def reduced(self, counts: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Reduce a peer's full `counts` to the origins that are active here or differ from the archive. O(origins)."""
+        """Reduce a peer's message `counts` to origins that are active here or differ from the archive. O(origins)."""
         theirs = dict(counts)
         listed = {origin: theirs.get(origin, 0) for origin in self.listed()}
         for origin, count in self.archive.items():
@@ -79,7 +79,8 @@ class ArchivingLedger(Ledger):
     def take_over(self, counts: Iterable[MessageId], dormant: Iterable[MessageId] = ()) -> None:
         self.archive.merge(dormant)
         for origin, counter in counts:
-            # Activate even an origin whose count is already archived, since a joiner gets its messages to keep.
+            # Mark an origin as active even if its count is already archived, since a joiner is also sent its recent
+            # messages for retransmission.
             self.jump(origin, max(counter, self.count(origin)))
 
     @override

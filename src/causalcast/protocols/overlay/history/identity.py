@@ -13,7 +13,9 @@ MessageId: TypeAlias = tuple[str, int]
 
 
 def identity(message: WireMessage) -> MessageId:
-    """Return the id of `message`: its dot, or for a phantom or the like its stream and its number among its type.
+    """Return the id of `message`: its origin and sequence number.
+
+    A control message, such as a phantom (a payload-free acknowledgement), has its stream and its number among its type.
 
     Raises `ProtocolViolationError` if it is no message of an ordering.
     """

@@ -44,7 +44,7 @@ class Ledger:
         self._kept: deque[PathMessage] = deque()
         self._bytes = 0
         self._aged = 0
-        """How many of the kept messages, counted from the oldest, arrived before the current period."""
+        """How many of the retained messages, counted from the oldest, arrived before the current retention period."""
         self.recent: dict[ProcessId, int] = {}
         """The message counts of the recently active origins. Other classes change them only as `keep_all` describes."""
         self._old: dict[ProcessId, int] = {}
@@ -55,18 +55,21 @@ class Ledger:
         self._owner: ProcessId | None = None
         self._confirmed = 0
         self._held: deque[PathMessage] = deque()
-        """The process's own messages that have expired from `_kept`, and that no other member is known to have."""
+        """Own messages that have left the retransmission buffer, and that no other member is known to have."""
         self.exposed = 0
         """The number of the latest own message that may have reached another process."""
         self.position = 0
-        """How many messages were recorded. A gap adds more than are ever kept, so `counts_at` cannot look past it."""
+        """How many messages were recorded, which serves as a position in the history.
+
+        A skip over lost messages adds more than the buffer ever holds, so `counts_at` cannot look past it.
+        """
 
     def count(self, origin: ProcessId) -> int:
         """The number of the latest message of `origin`; 0 if none is known."""
         return self.recent.get(origin) or self._old.get(origin) or self._dormant.get(origin, 0)
 
     def is_already_counted(self, origin: ProcessId, counter: int) -> bool:
-        """Whether a message that no link was expected to bring already counts as delivered, as a skipped one does."""
+        """Whether an unexpected message already counts as delivered, because it was skipped as lost."""
         return counter <= self._skipped.get(origin, 0)
 
     def add(self, message: PathMessage) -> None:
@@ -97,7 +100,7 @@ class Ledger:
             self._drop()
 
     def inherit(self, past: list[PathMessage]) -> None:
-        """Keep the `past` messages from the join's contact as older than all delivered ones, within the limits."""
+        """Put the `past` messages, received when joining, at the old end of the retransmission buffer if they fit."""
         firsts = {message.origin: message.counter for message in reversed(self._kept)}
         for message in reversed(past):
             size = self._bytes + len(message.payload)
@@ -109,7 +112,7 @@ class Ledger:
                 self._bytes = size
 
     def hold_beyond(self, owner: ProcessId, confirmed: int) -> None:
-        """Keep the messages of `owner` beyond the count `confirmed`, however old they get."""
+        """Retain the messages of `owner` whose numbers exceed `confirmed`, however old they get."""
         self._owner = owner
         self._confirmed = confirmed
         while self._held and self._held[0].counter <= confirmed:
@@ -136,7 +139,7 @@ class Ledger:
 
     @property
     def mean_bytes(self) -> int:
-        """The mean size of the kept payloads."""
+        """The mean size of the payloads in the retransmission buffer."""
         return self._bytes // max(len(self._kept), 1)
 
     def counts(self) -> tuple[MessageId, ...]:
@@ -149,7 +152,7 @@ class Ledger:
         return len(self._kept)
 
     def counts_at(self, position: int) -> tuple[MessageId, ...]:
-        """Return the message counts at an earlier `position`, or nothing if later messages are dropped. O(kept)."""
+        """Return the message counts at an earlier `position`, or nothing if a later message was dropped. O(buffer)."""
         later = self.position - position
         if later > len(self._kept):
             return ()
@@ -187,9 +190,10 @@ class Ledger:
         and the count up to which its messages are missing.
         """
         theirs = dict(counts)
-        # A peer that lists as many origins as the limit allows may have forgotten a dormant one.
+        # If the peer lists as many origins as the limit allows, it may have forgotten a long-silent origin.
         complete = len(theirs) < self._retention.dormant
-        # Such a peer may already have had this process's old messages. A gap is better than a second delivery.
+        # A peer that has forgotten this origin may already have had its old messages, so do not resend them. A gap is
+        # better than a second delivery.
         doubtful = 0 if complete or self._owner in theirs else self.exposed
         kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
         messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]
@@ -230,7 +234,7 @@ class Ledger:
         return bool(self._kept or self._old or self.recent)
 
     def latest(self) -> list[PathMessage]:
-        """Return the latest messages, up to `Retention.past_bytes` and oldest first, for a joiner to keep."""
+        """Return the latest messages, up to `Retention.past_bytes` and oldest first, for a joiner to retransmit."""
         sizes = accumulate(len(message.payload) for message in reversed(self._kept))
         return list(islice(self._kept, sum(total > self._retention.past_bytes for total in sizes), None))
 

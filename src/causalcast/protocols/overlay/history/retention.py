@@ -32,7 +32,10 @@ class Retention:
     past_bytes: int = 2**20
     """The most bytes of recent payloads that a joiner gets to keep, over safe links. New messages wait behind them."""
     dormant: int = 1024
-    """The most long-silent origins whose counts are kept, over safe links, to tell a gap from a forgotten origin."""
+    """The most long-silent origins whose message counts are remembered, over safe links.
+
+    A remembered count distinguishes lost messages from an origin that was forgotten.
+    """
 
 
 DEFAULT_RETENTION: Final = Retention()
@@ -50,7 +53,7 @@ class Kept[T]:
         self._messages: dict[MessageId, T] = {}
         self._order: deque[MessageId] = deque()
         self._old = 0
-        """How many of the kept messages, counted from the oldest, arrived before the current period."""
+        """How many of the buffered messages, counted from the oldest, arrived before the current retention period."""
 
     def add(self, name: MessageId, message: T) -> None:
         """Keep a new message, and drop the oldest if there are too many."""

@@ -77,7 +77,7 @@ class Introduce(WireMessage, frozen=True, array_like=True, gc=False, omit_defaul
     as_contact: bool = False
     """Whether the receiver must instead act as the joiner's contact, and introduce it to each member of its view."""
     contact: str = ""
-    """The joiner's real contact, if the sender has acted in its place."""
+    """The member that the joiner has contacted, if that member has delegated the join to the sender."""
 
 
 class Exchange(WireMessage, frozen=True, array_like=True, gc=False, tag=144):
@@ -138,7 +138,7 @@ class Arcs(Overlay):
         self._mixed: ProcessId | None = None
         """The probed peer that will replace an older entry of the view if it answers."""
         self._rescuers = 0
-        """How many more of the peers that answer a probe in this round are added to the view, after it became empty."""
+        """After the view became empty, how many more peers are added to it in this round if they answer a probe."""
         self._quiet = 0
         self._awake = True
 
@@ -355,8 +355,8 @@ class Arcs(Overlay):
         self._contact = None
         self._add(sender)
         if sender in self._neighbours:
-            # The contact had linked to this process before it got the join, and has since dropped that link and its
-            # arcs.
+            # The contact had linked to this process before it got the join request, and has since dropped that link and
+            # its view entries, so drop them here too.
             self._theirs.pop(sender, None)
             self._down(sender)
         self._up(sender, joining=True)
@@ -533,7 +533,8 @@ class Arcs(Overlay):
             self._mixed = self._one_of(non_neighbours)
             self._port.send((self._mixed,), Meet(False))
         if self.uses_socket_rules and self._offered is not None:
-            # The partner may already have handed over its arcs. A new offer would lose them, and can split the overlay.
+            # Wait for the reply to the last exchange. The partner may already have handed over its view entries, and a
+            # new offer would lose them, which can split the overlay.
             return
         partner = self._partner()
         if partner is not None:

@@ -74,7 +74,7 @@ class HyParViewParameters:
     shuffle_active: int = 3
     """The number of active neighbours that a shuffle lists (the paper's ka)."""
     shuffle_passive: int = 4
-    """The number of passive peers that a shuffle lists (the paper's kp)."""
+    """The number of peers from the passive view that a shuffle message lists (the paper's kp)."""
     round_ns: int = 10_000_000_000
     quiet_rounds: int = 6
     mix_every: int = 3
@@ -247,7 +247,8 @@ class HyParView(Overlay):
         if joiner in self._neighbours:
             # The joiner has lost its state, or has returned before this process noticed the end of its old link.
             self._down(joiner)
-        # The joiner refuses any earlier request to be a neighbour, and that refusal must not end the link of its join.
+        # The joiner will refuse any earlier request to become a neighbour. Forget that request, or the refusal would
+        # close the link over which it joins.
         self._asked.pop(joiner, None)
         self._port.connect(joiner)
         self._port.send((joiner,), Answer(True, self._introductions(joiner)))
@@ -435,7 +436,7 @@ class HyParView(Overlay):
     def _add(
         self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = (), instead: ProcessId = ""
     ) -> None:
-        """Add the connected `peer` to the active view. If it is full, drop a neighbour and refer that to `instead`."""
+        """Add the connected `peer` to the active view. If it is full, drop a neighbour, and refer it to `instead`."""
         self._passive.pop(peer, None)
         if peer in self._lost:
             # Two partitions have reconnected, so restart the rounds to mix their views.

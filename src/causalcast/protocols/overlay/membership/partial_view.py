@@ -109,7 +109,8 @@ class Overlay(Membership):
         `incoming` are the members that have this process in their views. `anybody(n)` draws n random members, as
         fallback peers.
         """
-        # Nothing was broadcast yet, so each link is safe at once, like that of a joiner to its contact.
+        # Treat the initial links like a joiner's link to its contact. Nothing was broadcast yet, so they cannot violate
+        # causal order and need no handshake.
         self.member = False
         for peer in dict.fromkeys((*view, *incoming)):
             self._port.connect(peer)
@@ -142,7 +143,8 @@ class Overlay(Membership):
     def _up(self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = ()) -> None:
         self._neighbours[peer] = None
         self.joining = peer if joining else None
-        # A random walk can pass a process twice, and a control message would circle there for ever.
+        # Remove cycles from the route. A random walk can pass a process twice, and a control message would circle there
+        # forever.
         self.route = without_loops(route)
         self.above.neighbour_up(peer)
         self.joining = None

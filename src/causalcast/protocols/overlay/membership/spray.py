@@ -50,7 +50,7 @@ from causalcast.protocols.port import Port, Timer
 GIVERS_TIMER: Final = "spray.givers"
 
 FEWEST_INTRODUCTIONS: Final = ENOUGH_ARCS - 1
-"""The fewest members to introduce a joiner to. With its contact, it then has as many arcs as repairs maintain."""
+"""The fewest members to introduce a joiner to. With its contact, its view then has the size that repairs maintain."""
 
 
 class Spray(Arcs):
@@ -73,7 +73,7 @@ class Spray(Arcs):
         self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
         """For each link that an exchange opened within `linger_ns`, the peers that handed over its view entries."""
         self._joiners: dict[ProcessId, None] = {}
-        """With `seeds`, the peers that entered the view as joiners, and whose entry no exchange has moved since."""
+        """If joiners contact seed members, the peers whose view entry is from their join and was never exchanged."""
 
     @override
     def link_down(self, peer: ProcessId) -> None:
@@ -84,7 +84,7 @@ class Spray(Arcs):
 
     @override
     def timer(self, timer: Timer) -> None:
-        """Handle a timer: end the time in which an undialable entry is returned to its giver, or defer to `Arcs`."""
+        """Handle a timer: forget which peers supplied a new view entry, or defer to `Arcs`."""
         if isinstance(timer, tuple) and timer[0] == GIVERS_TIMER:
             self._givers.pop(timer[1], None)
         else:
@@ -114,7 +114,8 @@ class Spray(Arcs):
 
     @override
     def _take_from(self, partner: ProcessId, name: ProcessId) -> None:
-        # Track the giver for a fixed time, since a pong from behind NAT makes the link safe even if the dial fails.
+        # Remember for a fixed time which partner supplied the entry, to return it if the dial fails. The link's
+        # handshake is no proof of success, since a peer behind NAT can complete it.
         if self.uses_socket_rules and name != self.name and name not in self._neighbours:
             self._givers[name] = {}
             self._port.set_timer(self.parameters.linger_ns, (GIVERS_TIMER, name))

@@ -40,7 +40,7 @@ class Again(WireMessage, frozen=True, array_like=True, gc=False, tag=58):
 
     messages: tuple[CausalMessage, ...]
     span: int
-    """The number of the receiver's clusters into which it must forward the messages."""
+    """The number of the receiver's hypercube clusters (subtrees) into which it must forward the messages."""
 
 
 class Had(WireMessage, frozen=True, array_like=True, gc=False, tag=59):
@@ -49,7 +49,7 @@ class Had(WireMessage, frozen=True, array_like=True, gc=False, tag=59):
     counts: tuple[int, ...]
     """For each member, how many of its messages the sender has received without gaps."""
     beyond: tuple[int, ...]
-    """The messages that the sender has received after a gap, as slot, counter, slot, counter, ..."""
+    """The messages that the sender has received after a gap, as flattened pairs of source slot and counter."""
 
 
 class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=60):
@@ -161,7 +161,8 @@ class RepairedAggregatingTree(AggregatingTree):
             self._spans.pop((slot, message.counter), None)
             for s in range(1, self._membership.dimension + 1):
                 if s > reach:
-                    # The child gets this message by another route, so release the messages that are delayed for it.
+                    # The child gets this message by another route, so send it the messages that were delayed until this
+                    # one.
                     self._send_delayed([(s, slot, message.counter)])
                 elif children[s - 1] < 0:
                     self._send(s, [message])

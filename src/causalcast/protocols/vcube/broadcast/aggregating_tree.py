@@ -48,7 +48,7 @@ class Packet(WireMessage, frozen=True, array_like=True, gc=False, tag=42):
 
 
 def message_bytes(message: CausalMessage) -> int:
-    """The size of a message as section 4.5.3 counts it: source, own entry and entries named, payload."""
+    """The size of a message as section 4.5.3 of the thesis counts it: source id, vector clock entries and payload."""
     return ID_BYTES + ENTRY_BYTES * (1 + len(message.past) // 2) + len(message.payload)
 
 
@@ -95,15 +95,15 @@ class AggregatingTree(Dissemination):
         self._beyond: dict[int, dict[int, CausalMessage]] = {}
         """By slot and counter, the messages that arrived while an earlier message of their source is missing."""
         self._heights = bytearray(members)
-        """By source, one more than the number of clusters that this process serves in its tree; 0 until computed."""
+        """By source, 1 + the number of clusters that this process forwards its messages to; 0 until computed."""
         self._delayed: dict[tuple[int, int, int], list[CausalMessage]] = {}
         """By cluster and missing cause, the messages that are delayed until the cluster's child is sent that cause."""
         self._delayed_dots: set[tuple[int, int, int]] = set()
-        """Cluster, slot and counter of each message delayed."""
+        """The target cluster, source slot and counter of each message whose forwarding is delayed."""
         self.tally = PacketTally()
 
     def _height(self, slot: int) -> int:
-        """How many clusters this process serves in the tree of `slot`."""
+        """Return into how many hypercube clusters this process forwards the messages of the source `slot`."""
         known = self._heights[slot]
         if not known:
             known = self._membership.height(slot) + 1
@@ -145,7 +145,7 @@ class AggregatingTree(Dissemination):
             raise ProtocolViolationError(f"{sender!r} sent a message back to its source: {message}")
 
     def _advance(self, slot: int, ready: list[CausalMessage]) -> None:
-        """Move the messages of `slot` that no longer follow a gap to `ready`, and count them (lines 17 and 18)."""
+        """Move the messages of the source `slot` that no longer follow a gap to `ready` (pseudocode lines 17, 18)."""
         beyond = self._beyond.get(slot)
         if beyond is None:
             return

@@ -38,7 +38,7 @@ class CausalMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
     counter: int
     past: tuple[int, ...]
-    """The causes, as slot, counter, slot, counter, ... Each member appears at most once, and the source never."""
+    """The causes, as flattened pairs of member slot and counter. Each member is in at most one, the source in none."""
     payload: bytes
 
     @override

@@ -241,7 +241,7 @@ class RepairedTree(Dissemination):
             self._port.send(tuple(names[peer] for peer in peers), TreeAck(names[key[0]], key[1], handed))
 
     def _everywhere(self, key: tuple[int, int]) -> None:
-        """Drop the message `key`, which every trusted member has and which was sent to the suspected members."""
+        """Drop the message `key` from the buffer, since all trusted members have it and suspected ones were sent it."""
         self._kept.pop(key, None)
         self._handed.pop(key, None)
         if key[0] == self._membership.slot and key[1] > self._complete:
@@ -251,7 +251,7 @@ class RepairedTree(Dissemination):
                 self._done.remove(self._complete)
 
     def _tell(self) -> None:
-        """Announce up to which number all members have the own messages, unless a broadcast has already said so."""
+        """Announce the sequence number up to which all members have this process's messages, unless already done."""
         if self._complete > self._told:
             self._told = self._complete
             membership = self._membership
@@ -303,7 +303,7 @@ class RepairedTree(Dissemination):
         self._watch()
 
     def _hand(self, key: tuple[int, int]) -> None:
-        """Have the heir of a kept message's source broadcast it to all members. The heir may be this process."""
+        """Have the stand-in for a suspected source broadcast its message `key`. The stand-in may be this process."""
         heir = self._heir(key[0])
         membership = self._membership
         copy = self._kept[key]

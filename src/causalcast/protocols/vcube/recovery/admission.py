@@ -94,7 +94,7 @@ class Greeting:
     hears: int
     """How many members the sender reaches, itself included."""
     census_round: int
-    """The round, from 1, of the sender's count of its partition in a split brain, or 0 if it is not counting."""
+    """The round, from 1, in which the sender counts its reachable members to resolve a split brain; otherwise 0."""
     has_journal: bool = False
     """Whether the sender, or a member that it reaches, has a journal.
 
@@ -124,9 +124,12 @@ class Admission:
     contender: ProcessId | None = None
     """While this process counts its partition, the peer that last seemed to win the split brain."""
     census_round: int = 0
-    """The round, from 1, of this process's count of its partition in a split brain, or 0 if it is not counting."""
+    """The round, from 1, in which this process counts its reachable members to resolve a split brain; otherwise 0."""
     unexplained: frozenset[int] | None = None
-    """The used slots without a known initial member at the end of the last period; `None` before the first period."""
+    """The slots of names that were in use, at the last periodic check, although their first holder is unknown.
+
+    It is `None` before the first check.
+    """
 
     def adopt(self, founders: Founders) -> bool:
         """Merge a peer's table of initial members into the own table. On a conflict, add nothing and return false."""
@@ -198,7 +201,10 @@ class Admission:
             self._end_census()
 
     def end_round(self) -> None:
-        """Count a census round, in which the host has dialled all members and has sent the other group a handshake."""
+        """End one round of counting the reachable members in a split brain.
+
+        In each round, the host dials all members and sends the other group a handshake.
+        """
         if self.census_round >= 2 * CENSUS_ROUNDS:
             self._end_census()
         elif self.census_round:

@@ -17,7 +17,7 @@ class _Entry:
 
     def __init__(self, rank: int) -> None:
         self.rank = rank
-        """Grows with the topic's position in the process's table."""
+        """A sort key that orders topics as the process's table of topics does."""
         self.due: int | None = None
         self.retained_bytes = 0
 
@@ -34,7 +34,7 @@ class Agenda:
     def __init__(self) -> None:
         self.has_begun = False
         self.retained_bytes = 0
-        """The total bytes that all topics retained, each measured at its last `plan`."""
+        """The total bytes of publications that all topics retain, each topic measured at its last periodic check."""
         self._entries: dict[PubSubTopic, _Entry] = {}
         self._changed: set[PubSubTopic] = set()
         self._by_period: dict[int, set[PubSubTopic]] = {}

@@ -65,12 +65,13 @@ class CatchUp:
         self._membership = membership
 
     def late_ack(self, ack: Ack, slot: int) -> None:
-        """Use the answer to a SUB from a member that was wrongly suspected, and so was not waited for."""
+        """Use a late answer to a subscription, from a member that was wrongly suspected and so was not waited for."""
         if ack.kind != SUB or not ack.found:
             return
         membership = self._membership
         if slot != membership.slot:
-            # Clear the wave number, or the subscriber would mistake the relayed answer for this process's own.
+            # Clear the broadcast number before relaying the answer, or the subscriber would mistake it for this
+            # process's own acknowledgement.
             self._port.send((membership.roster.names[slot],), replace(ack, number=_NO_WAVE))
             return
         topic = self._pubsub.table.get(ack.topic)
@@ -102,7 +103,8 @@ class CatchUp:
             topic.bypassed &= ~(1 << peer)
             if topic.viewing:
                 topic.changed(peer, since.change, True)
-            # Defer a long answer, or every subscriber would send a whole memory budget of identical publications.
+            # Defer a long retransmission while the requester asks many members, or each of them would send it the same
+            # large backlog.
             is_put_off = since.can_ask_again and self._pubsub.retention.keeps_all(topic) and topic.retains_many
             if not is_put_off:
                 lost, ahead = self._send_missed(topic, since, peer)
@@ -114,7 +116,10 @@ class CatchUp:
             self._pubsub.send_to(peer, Aware(since.topic, UNASKED, (), ()))
 
     def _send_missed(self, topic: PubSubTopic, since: Since, peer: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        """Send `peer` the retained publications that it lacks, and return `Aware.lost` and `Aware.ahead`."""
+        """Send `peer` the retained publications that it lacks, and return the counters for the answer.
+
+        The counters say what `peer` must skip (`Aware.lost`), and where this process is ahead (`Aware.ahead`).
+        """
         columns = self._membership.columns
         after = dict(zip(since.last[::2], since.last[1::2], strict=True))
         if not self._pubsub.retention.keeps_all(topic):
@@ -130,7 +135,8 @@ class CatchUp:
         lost = tuple(each for entry in cut.items() for each in entry)
         further = (entry for entry in sorted(topic.last.items()) if entry[1] > after.get(entry[0], 0))
         ahead = tuple(each for entry in further for each in entry) if self._pubsub.repairer.is_on else ()
-        # `peer` may skip the own publications up to this counter, so the counter is now known outside this process.
+        # The answer may make `peer` skip this process's publications up to this counter. Record that the counter is now
+        # known to others, for the detection of reused numbers.
         self._pubsub.reuse.makes_known(topic, topic.last[self._pubsub.column])
         return lost, ahead
 
@@ -189,7 +195,7 @@ class CatchUp:
                     topic.changed(words[index], words[index + 1], bool(words[index + 2]))
 
     def receive_missed(self, missed: Missed) -> None:
-        """Record a publication that a member has sent in answer to a `Since`."""
+        """Record a publication that a member has retransmitted in answer to a request for missed ones (`Since`)."""
         publication = missed.publication
         keys = check_publication(publication, self._membership.roster)
         topic = self._pubsub.table.get(publication.topic)
@@ -229,7 +235,7 @@ class CatchUp:
                     self._pubsub.repairer.ask_all_members(topic)
 
     def _skip_reported(self, topic: PubSubTopic, lost: dict[int, int]) -> None:
-        """Skip what a member has reported as lost, for all publishers at once."""
+        """Skip the publications that a member has reported as lost, for all publishers at once."""
         self.skip(topic, lost)
 
     def _announce(self, gaps: tuple[Gap, ...]) -> None:

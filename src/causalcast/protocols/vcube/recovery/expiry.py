@@ -34,7 +34,7 @@ class LeftTopic(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     change: int
     last: tuple[tuple[int, int], ...]
-    """Pairs of publisher column and last delivered counter. None of these publications is retained any more."""
+    """Pairs of publisher key and last delivered counter. None of these publications is retained any more."""
     barrier: tuple[tuple[str, int], ...]
     fingerprints: tuple[tuple[int, tuple[int, bytes]], ...] = ()
 
@@ -75,7 +75,7 @@ def shrink(topics: Collection[PubSubTopic], size: int, membership: VCube) -> int
 
 
 def age(topic: PubSubTopic, period: int, membership: VCube) -> bool:
-    """End `period` for `topic`, and drop what has expired. Return whether the topic may shrink to a `LeftTopic`."""
+    """End `period` for `topic`, and drop expired publications. Return whether only its counters need to be kept."""
     topic.retained_in += [period] * (len(topic.retained) - len(topic.retained_in))
     topic.drop_oldest(sum(period - then >= AGE_PERIODS for then in topic.retained_in), membership.columns)
     _age_waves(topic, period, membership)
@@ -85,7 +85,7 @@ def age(topic: PubSubTopic, period: int, membership: VCube) -> bool:
 
 
 def next_expiry(topic: PubSubTopic, period: int) -> int | None:
-    """Return the first period after `period` in which `age` may change `topic`, unless another input does before."""
+    """Return the first period after `period` in which expiry (`age`) may change `topic`, if nothing else does."""
     if topic.stage is Stage.OUT or topic.left_for or topic.unretained or len(topic.retained_in) < len(topic.retained):
         return period + 1
     if topic.retained:

@@ -20,7 +20,7 @@ from functools import cached_property
 from typing import Final
 
 _TABLE_BYTES: Final = 2048
-"""The table's size limit, half of a handshake.
+"""The size limit in bytes of the table of initial members, which is half of a handshake's limit.
 
 Beyond 512 names the fingerprints get shorter, and only the first 2,048 names have one.
 """
@@ -34,7 +34,7 @@ def _width(names: int) -> int:
 
 
 def _largest(names: int) -> int:
-    """Return the largest fingerprint, which is also the entry of a closed name."""
+    """Return the largest fingerprint, which also marks a name that was used without having an initial member."""
     return (1 << 8 * _width(names)) - 1
 
 
@@ -118,7 +118,7 @@ class Founders:
         return Founders(tuple(own or its for own, its in pairs), self.marks | other.marks)
 
     def with_closed(self, slots: Collection[int]) -> Founders:
-        """Return this table with each of `slots` that has no entry closed: marked as used without an initial member."""
+        """Return this table with each unknown slot in `slots` marked as used without having an initial member."""
         closed = _largest(len(self.fingerprints))
         entries = tuple(closed if slot in slots else 0 for slot in range(len(self.fingerprints)))
         return self.completed_by(Founders(entries))

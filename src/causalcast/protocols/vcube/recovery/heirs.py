@@ -86,7 +86,7 @@ class Heirs:
             self._pubsub.send_to(heir, Handover(publication))
 
     def _heir(self, topic: PubSubTopic, slot: int) -> int | None:
-        """Return the stand-in for the publisher `slot`: the first reliable subscriber in its cluster order, if any."""
+        """Return the subscriber that stands in for the suspected publisher `slot`: its nearest reliable one, if any."""
         membership = self._membership
         present = topic.relied_on(membership) & topic.view & ~(1 << slot)
         for s in range(1, membership.dimension + 1):

@@ -32,7 +32,7 @@ _NO_REPAIR: Final = Repair()
 
 
 class Retention:
-    """Counts the periods, and keeps the retained publications within the budget."""
+    """Expires the publications that are retained for retransmission, periodically and to fit a memory budget."""
 
     __slots__ = ("_membership", "_pubsub", "_room", "budget", "period")
 
@@ -90,7 +90,7 @@ class Retention:
         return retained
 
     def keeps_all(self, topic: PubSubTopic) -> bool:
-        """Return whether a subscriber may exist for which no link has queued the publications of `topic`."""
+        """Return whether to retain all publications of `topic`, since a member that has yet to start may need them."""
         spares = self._pubsub.spares
         return bool((spares.members or self.period < spares.keeps_all_until) and topic.name and self.budget)
 

@@ -32,9 +32,9 @@ class ReuseWatch:
     def __init__(self, pubsub: VCubePS) -> None:
         self._pubsub = pubsub
         self._made_known: dict[str, int] = {}
-        """For topics with queued publications, the last own number that another member may know."""
+        """For each topic with unsent publications, the highest own sequence number that another member may know of."""
         self.reused_topic: str | None = None
-        """A topic in which another member has more publications of this process than it has made. The host reads it."""
+        """A topic in which another member has more publications by this process than it made. The host reads it."""
 
     def queues(self, topic: PubSubTopic, counter: int) -> None:
         """Record that the own publication `counter` is queued, so that no other member can know its number yet."""

@@ -33,7 +33,7 @@ class SpareNames:
         self.members = 0
         """The bit set of the slots of listed members that are not known to have ever run."""
         self.keeps_all_until = 0
-        """The period until which all publications are retained, so that the last spare to start can request them."""
+        """The period until which all publications are retained, so that the last member to start can request them."""
 
     def set(self, spares: int) -> None:
         """Set the listed members that have never run, and announce all subscriptions to members that have now started.

@@ -45,7 +45,7 @@ class Alive(WireMessage, frozen=True, array_like=True, gc=False, tag=51):
     """The answer to a failure detector's test, which shows that the sender is alive."""
 
     news: tuple[int, ...]
-    """Slot, number, slot, number, ... of each member that was ever suspected. An odd number means suspected now."""
+    """Flattened pairs of slot and state counter for each member ever suspected. An odd counter means suspected now."""
 
 
 class DiagnosedVCube(VCube):

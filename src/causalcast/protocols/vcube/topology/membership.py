@@ -85,7 +85,7 @@ class VCube(Membership):
         return tuple(-1 if child is None else child for child in found)
 
     def destinations(self, span: int) -> tuple[ProcessId, ...]:
-        """The children of this process where its sub-tree spans its first `span` clusters."""
+        """Return this process's children in a broadcast tree in which it must reach its first `span` clusters."""
         found = self._destinations.get(span)
         if found is None:
             names = self.roster.names

@@ -56,13 +56,13 @@ class Wave:
         self.parents: tuple[int, ...] = ()
         """The members that sent the message and are not acknowledged yet."""
         self.apart = False
-        """Whether a parent relies on only some of the clusters, as after a repair, and may be acknowledged early."""
+        """Whether a parent needs only some clusters reached, as after a repair, and so may be acknowledged early."""
         self.height = 0
         """The number of this process's clusters that the message must reach."""
         self.awaited = 0
         """The set of clusters, counted from 1, whose acknowledgement is missing."""
         self.children: tuple[int, ...] = ()
-        """At index `s - 1`, the child that serves the awaited cluster `s`. Waves that were sent alike share the tuple.
+        """At index `s - 1`, the child whose acknowledgement is awaited for cluster `s`. Broadcasts may share the tuple.
         """
         self.unsent: tuple[int, ...] = ()
         """The clusters to which the message is not yet sent, because their recipients are not known yet."""
@@ -93,7 +93,7 @@ class Fans:
 
     def __init__(self) -> None:
         self.by_height: dict[int, tuple[tuple[int, ...], int, tuple[ProcessId, ...]]] = {}
-        """By height: each cluster's first member, the bit set of the clusters sent to, and the recipients' names."""
+        """By subtree height: each cluster's first member, the bit set of the clusters sent to, and the recipients."""
 
     @override
     def __reduce__(self) -> tuple[type[Fans], tuple[()]]:
@@ -117,7 +117,7 @@ class WavesByTopic:
         return WavesByTopic, ()
 
     def of(self, topic: str, active: dict[Key, Wave]) -> Collection[Wave]:
-        """Return the waves of `topic` among the `active` ones."""
+        """Return the tree broadcasts of `topic` among the `active` ones."""
         if not active:
             return ()
         if self.waves is None:
@@ -127,7 +127,7 @@ class WavesByTopic:
         return self.waves.get(topic, {}).values()
 
     def add(self, wave: Wave) -> None:
-        """Add `wave` to the index by topic, which must already be built."""
+        """Add the broadcast `wave` to the index by topic, which must already be built."""
         assert self.waves is not None
         self.waves.setdefault(wave.key[3], {})[wave.key] = wave
 
@@ -158,7 +158,7 @@ class WaveOwner(Protocol):
     """The callbacks that `Waves` needs from its owner: the recipients of a broadcast, and what to do at its end."""
 
     def audience(self, wave: Wave) -> int:
-        """Return the bit set of the members that `wave` must reach. It is valid once `firsts` returns a result."""
+        """Return the bit set of the members that the broadcast `wave` must reach. Valid once `firsts` has a result."""
 
     def firsts(self, wave: Wave) -> tuple[int, ...] | None:
         """Return, for each cluster, the first trusted recipient of `wave`, or -1.
@@ -171,7 +171,7 @@ class WaveOwner(Protocol):
         """Return the bit set of the members whose acknowledgements are waited for, among which `firsts` chooses."""
 
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
-        """Acknowledge `wave` to `parents`, because all members that they rely on this process to reach have it."""
+        """Acknowledge the broadcast `wave` to `parents`, because it has reached all members that they need it to."""
 
     def ended(self, wave: Wave) -> None:
         """React to the end of `wave`: this process's subtree has the message, and `Waves` has dropped it."""
@@ -288,7 +288,7 @@ class Waves:
         return bool(self._by_topic.of(topic, self.active))
 
     def _fan_out(self, wave: Wave, height: int) -> bool:
-        """Send a new `wave` to the cached recipients for `height`. Return `False` if none are cached or valid."""
+        """Send a new broadcast to the recipients cached for the subtree `height`. Return `False` if none are valid."""
         fan = self._fans.by_height.get(height)
         if fan is None:
             return False
@@ -326,7 +326,8 @@ class Waves:
             if not missing and len(clusters) == wave.height:
                 self._fans.by_height[wave.height] = firsts, awaited, tuple(destinations)
         elif firsts is not wave.children:
-            # A wave that was unpickled lacks the children behind the last awaited one.
+            # In a broadcast that was unpickled, the tuple of children ends at the last child whose acknowledgement is
+            # awaited.
             pairs = enumerate(zip_longest(firsts, wave.children, fillvalue=-1), start=1)
             wave.children = tuple([new if s in clusters else old for s, (new, old) in pairs])
         wave.awaited = awaited
@@ -353,8 +354,8 @@ class Waves:
                 self._crew.served(wave, parents)
             self._crew.ended(wave)
         elif wave.apart and wave.parents:
-            # Acknowledge a parent once the clusters below its own are done. Waiting for more could deadlock two members
-            # that forward to each other.
+            # Acknowledge a parent once the clusters smaller than the parent's own have the message. Waiting for more
+            # could deadlock two members that forward to each other.
             lowest = min((*members_of(wave.awaited), *wave.unsent))
             parents = tuple([parent for parent in wave.parents if self._membership.cluster(parent) <= lowest])
             if parents:

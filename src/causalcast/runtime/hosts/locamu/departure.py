@@ -38,7 +38,7 @@ class LoCaMuDeparture(Departure):
     def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self._receipts: dict[Row, int] = {}
-        """For each retained stream (row) of own messages, the highest number that a former near node has reported."""
+        """For each buffered stream of own messages, the highest sequence number that a departed node acknowledged."""
         self._acknowledged = 0
         """How many of this node's messages were known to be acknowledged when a near node last departed."""
         self._confirmers: set[ProcessId] = set()
@@ -99,7 +99,8 @@ class LoCaMuDeparture(Departure):
         host = self._host
         dissemination = host.dissemination
         if host.membership.is_rootless_bus:
-            # A routed tree without its root also retains messages without subscribers, which need no acknowledgement.
+            # Without its root, a routed tree also retains messages that have no subscribers. These messages need no
+            # acknowledgement.
             lacked = dissemination.lacked_own_counts()
             counts = {row: count for row, count in counts.items() if row in lacked}
         counts = {row: count for row, count in counts.items() if self._receipts.get(row, 0) < count}
@@ -164,7 +165,8 @@ class LoCaMuDeparture(Departure):
 
     @override
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
-        # Labels and scopes come only from programs that are not buses, and a bus cannot publish with them.
+        # Leave out messages with a label or a limit to a subtree. They come only from programs that are not buses, and
+        # a bus cannot publish such messages.
         plain = (
             each for each in self._host.dissemination.latest() if LABELLED not in each.origin and "@" not in each.topic
         )
@@ -176,9 +178,9 @@ class LoCaMuDeparture(Departure):
         host = self._host
         heir = cast("LoCaMuHost", successor)
         if not any(map(heir.membership.runs_beside, host.mesh.book.entries(host.tree.view.near))):
-            return super().loss_test(successor)  # the successor may have joined another tree
-        # The successor is in this node's tree, which has all that this node no longer retains. The bus passes an empty
-        # topic to ask about all topics of an origin.
+            return super().loss_test(successor)  # the replacement node may have joined another tree
+        # The node that replaces this one is in the same tree, which has every message that this node no longer retains.
+        # The bus passes an empty topic to ask about all topics of an origin.
         doubtful = [each for each in host.dissemination.latest() if not heir.dissemination.is_in_past(each)]
         rows = {(each.origin, topic) for each in doubtful for topic in (each.topic, "")}
         return lambda origin, topic, _: (origin, topic) in rows

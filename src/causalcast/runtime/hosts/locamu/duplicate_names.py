@@ -47,7 +47,7 @@ class DuplicateNames:
 
     @property
     def conflict(self) -> str:
-        """What to tell the operator while another tree answers that it has this node's own name."""
+        """The message for the operator while a node of another tree has this node's name; otherwise empty."""
         is_recent = time.monotonic() - self._twin_met_at <= DISPUTE_S
         return twin_conflict(self._twin, member_name(self._host.name)) if is_recent else ""
 
@@ -68,7 +68,8 @@ class DuplicateNames:
     def among(self, caller: Hello, question: Locate) -> str:
         """Return a name that runs both in this tree and in the tree of `caller`, or an empty string."""
         mesh = self._mesh
-        # A node that this tree has evicted must learn that, also if a successor has its name.
+        # Report no duplicate name to a caller that this tree knows. An evicted node must learn of its eviction instead,
+        # even if its replacement has its name.
         is_known = caller.sender in mesh.gone or mesh.book.incarnation(caller.sender) == caller.incarnation
         if is_known or not self._host.membership.is_member or mesh.closed_because is not None:
             return ""
@@ -77,7 +78,7 @@ class DuplicateNames:
         return next((name for name, incarnation in there if here.get(name, incarnation) != incarnation), "")
 
     def met(self, peer: ProcessId, name: str) -> None:
-        """Take note that `name` runs in the tree of `peer` too."""
+        """Handle a node `name` that runs both in this tree and in the tree of `peer`: probe it here, and warn."""
         host = self._host
         for each in host.liveness.watched:
             if member_name(each) == name:

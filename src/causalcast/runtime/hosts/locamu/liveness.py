@@ -80,7 +80,7 @@ class LoCaMuLiveness(DurableLiveness):
         view = host.tree.view
         before = self.silent
         down = (peer for peer in view.near if not (mesh.is_connected(peer) and self.has_reported(peer)))
-        # A node that is silent already stays so when its connection ends.
+        # If a node was already silent when its connection ended, its silence keeps counting from the earlier time.
         self.down_since = {peer: self.down_since.get(peer, now - before.get(peer, 0)) for peer in down}
         self.silent = {}
         for peer in [*view.near]:
@@ -93,15 +93,15 @@ class LoCaMuLiveness(DurableLiveness):
                 )
                 if peer in self.silent and self.has_reported(peer):
                     mesh.end_tunnels_through(peer)
-            # A relay cannot wait for a slow node. The messages that the node lacks stay in the protocol's bounded
-            # buffer.
+            # A forwarding node cannot wait for a slow peer, so it routes around it. The messages that the peer lacks
+            # stay in the protocol's bounded buffer.
             bypassed = peer in self.silent or (peer in mesh.links and mesh.links[peer].full)
             if bypassed != (peer in view.suspects):
                 host.perform(inputs.Bypassed(peer, bypassed))
         if host.has_begun and host.membership.is_member:
             self.announce_suspicions()
         host.dissemination.sheds_own = host.unattended.applies
-        if host.membership.lifecycle.begun:  # a node that still asks to join has no ancestors to miss
+        if host.membership.lifecycle.begun:  # a joining node has no ancestors to search for
             host.search.poll()
         is_sound = (
             host.has_begun and host.membership.is_member and not (self.down_since or self.silent or host.search.waiting)

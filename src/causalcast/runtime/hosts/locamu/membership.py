@@ -63,7 +63,7 @@ class LoCaMuMembership(DurableMembership):
         self._first_near: frozenset[ProcessId] = frozenset()
         """The near nodes at the end of this node's start."""
         self._unmet_since: dict[ProcessId, float] = {}
-        """For each child to which no node can introduce this root any more, the time of its first query since."""
+        """For each child that no node can introduce to this root any more, the time of its first query since then."""
 
     @property
     @override
@@ -74,7 +74,7 @@ class LoCaMuMembership(DurableMembership):
 
     @property
     def is_unattended_root(self) -> bool:
-        """Whether this node is the root of a tree, and a bus among nodes without journals."""
+        """Whether this node is the root of a tree of buses without journals, which needs no operator for repairs."""
         host = self._host
         return self.lifecycle.begun and self.is_member and not parent(host.tree.view.path) and host.unattended.applies
 
@@ -144,10 +144,10 @@ class LoCaMuMembership(DurableMembership):
             if progress == before:
                 who = contact or "its parent"
                 if host.older.replaced([host.tree.view.contact]):
-                    # The contact's replacement needs this root to be up first, so this root's next start must not wait
-                    # for the contact.
+                    # The contact is being replaced, and its replacement needs this root to be up first. So end this
+                    # join, and the root's next start will not wait for the contact.
                     host.perform(inputs.Stranded(f"{who} has not admitted it"))
-                # A bus has no operator who could try again.
+                # A bus has no operator who could retry the join, so it gets an error on which it retries by itself.
                 error = ContactLostError if host.settings.policy.retries_join else JoinError
                 raise error(f"{host.name} was not admitted within {JOIN_S:g} s: check {who}, and try again")
         if not self._is_in():
@@ -162,11 +162,12 @@ class LoCaMuMembership(DurableMembership):
     def check_joiner(self, hello: Hello) -> list[ProcessId]:
         """Return the silent nodes that must be evicted to admit a joiner. Raises `LinkError` if it cannot join here.
 
-        These are the holder of its position, and the nodes behind it that it could not serve in order.
+        These are the holder of the joiner's position, and the nodes beyond that position to which the joiner could not
+        send messages in causal order.
         """
         host = self._host
         if host.tree.view.contact:
-            # Only its own `Welcome` tells this node who holds the positions below it.
+            # Refuse joiners until the answer to this node's own join (`Welcome`) says who holds the positions below it.
             claim = MAY_FOUND if host.bootstrap.succeeds_root else ""
             raise LinkError(host.name + NOT_IN_YET + claim, EARLY)
         joiner = hello.sender
@@ -182,7 +183,8 @@ class LoCaMuMembership(DurableMembership):
             self._pass_on_to_parent(name)
             if self.is_rootless_bus:
                 raise LinkError(host.name + NOT_IN_YET + host.succession.state_of_root(), EARLY)
-            # The name may have had another parent, during an outage or before it.
+            # Search all near nodes for a holder of the joiner's name, since it may have joined under another parent
+            # during an outage or before it.
             holder = next((peer for peer in near if member_name(peer) == name and peer != joiner), None)
         if holder is not None and not parent(path) and member_name(holder) != name:
             self._pass_on_to_parent(name)
@@ -201,8 +203,8 @@ class LoCaMuMembership(DurableMembership):
         if awaited := [peer for peer in absent if peer not in unheard]:
             raise LinkError(f"a new root needs {', '.join(awaited)} to answer: start each such node{advice}", EARLY)
         # A node that has replaced another does not know which names its predecessor admitted, so its joiners need new
-        # identities. A node recognises that it is a replacement by the suffix in its identity, so a root's successor
-        # needs a suffix too.
+        # identities. A node recognises that it is a replacement by the suffix in its identity, so a node that replaces
+        # the root needs a suffix too.
         is_unchecked = host.name != member_name(host.name) or joiner == host.tree.successor
         if joiner in host.mesh.gone or (joiner == name and is_unchecked):
             reason = f"{joiner!r} may have run before, so it needs a new identity, which a joiner tries by itself"
@@ -215,14 +217,14 @@ class LoCaMuMembership(DurableMembership):
         own_path = host.tree.view.path
         if parent(name) not in {"", member_name(host.name)}:
             raise LinkError(f"{name!r} joins through its parent {parent(name)!r}, not {host.name!r}", REFUSED)
-        # Under a root with another name, the first root's name is an ordinary name.
+        # The first root's name is reserved for the root, unless a root with another name has replaced it.
         is_successor = not parent(own_path) and member_name(host.name) != own_path
         has_successor = is_successor or host.tree.successor_at_root
         if name == own_path.partition(".")[0] and path != name and not has_successor:
             raise LinkError(f"the root {name!r} joins through one of its children, not {host.name!r}", REFUSED)
 
     def _pass_on_to_parent(self, name: str) -> None:
-        """Redirect a joiner with this node's `join` list to the parent by raising `LinkError`, if the parent is up."""
+        """Redirect a joiner that has the same `join` list to this node's parent, if that is up. Raises `LinkError`."""
         host = self._host
         if name == member_name(host.name):
             raise LinkError(f"another {name!r} is running: stop that one, or take a new name", EARLY)
@@ -235,11 +237,12 @@ class LoCaMuMembership(DurableMembership):
                 raise LinkError(reason, EARLY)
 
     def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:
-        """Return the `unheard` nodes behind `path` that may be running but have not yet had time to report."""
+        """Return the `unheard` nodes, beyond a joiner at `path`, that may be running but have had no time to report."""
         host = self._host
         if is_within(path, host.tree.view.path):
             return [peer for peer in unheard if host.liveness.silent.get(peer, 0) < SUSPECT_S]
-        # Nodes on other branches connect only when the new root tells them to.
+        # Nodes on other branches connect only when the new root tells them to, so time the wait from that root's first
+        # request to join.
         now = host.loop.time()
         first, last = self._root_asks
         if now - last > UNMET_BRANCH_S:
@@ -255,7 +258,8 @@ class LoCaMuMembership(DurableMembership):
         if not (hello.addressee or hello.once):
             host.older.asked_by(hello.sender)
         if hello.addressee and hello.sender not in host.tree.view.near:
-            # It may be a new parent, whose introduction is stuck in a tunnel through the former one.
+            # The unknown caller may be a new parent, whose introduction is stuck in a tunnel through the former parent.
+            # Probe the former parent to detect that.
             for peer in host.tree.ancestors:
                 if member_name(peer) == member_name(hello.sender):
                     host.liveness.probe(peer)
@@ -294,7 +298,7 @@ class LoCaMuMembership(DurableMembership):
         return bool(self._host.duplicate_names.conflict)
 
     def awaited_entry(self) -> str:
-        """Return what the start of this node waits for. Empty once it is in its tree."""
+        """Describe the event that this node's start waits for, or return an empty string once it is in its tree."""
         host = self._host
         view = host.tree.view
         if not self.lifecycle.begun:
@@ -333,7 +337,7 @@ class LoCaMuMembership(DurableMembership):
         )
 
     def advise_if_outdated(self, advice: str) -> None:
-        """Log `advice` if the journal proves too old, in place of the step for an operator."""
+        """Set the `advice` to log if the journal proves outdated, instead of the usual instruction for an operator."""
         self._advice_if_outdated = advice
 
     @property
@@ -389,7 +393,10 @@ class LoCaMuMembership(DurableMembership):
             tree.far_ancestors = hello.ancestors[:NAMED_BEYOND]
 
     def inherit_lists(self, hello: Hello) -> None:
-        """Adopt the deployment digest of an ancestor or, at the root, of a child, so all share the root's entry."""
+        """Adopt the deployment digest (a hash of `join` addresses) of an ancestor or, at the root, of a child.
+
+        All nodes then share the root's digest.
+        """
         host = self._host
         tree = host.tree
         deployment = host.mesh.me.deployment
@@ -415,14 +422,14 @@ class LoCaMuMembership(DurableMembership):
         """Handle the claim of the peer of `link` that this node is evicted. If the peer is in a minority, evict it."""
         host = self._host
         if self.left:
-            host.departure.note_confirmer(link.peer)  # it may end the link before it has acknowledged the leave
+            host.departure.note_confirmer(link.peer)  # the peer may close the link before acknowledging the leave
         if host.unattended.outnumbers(link.peer):
             host.perform(inputs.Suspected(link.peer))
         else:
             host.perform(inputs.Expelled(link.peer))
 
     def is_wanted(self, name: ProcessId) -> bool:
-        """Return whether `name` is a near node, whose link is kept without a connection."""
+        """Return whether `name` is a near node, whose link state must survive while it is disconnected."""
         return name in self._host.tree.view.near
 
     def ask_to_join(self, contact: ProcessId) -> None:

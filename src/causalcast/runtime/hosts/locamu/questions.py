@@ -66,7 +66,7 @@ class Whereabouts(msgspec.Struct, frozen=True):
     namesake: str = ""
     """A name that runs both in the caller's and in the answering node's tree. If set, all other fields are empty."""
     lists_nobody: bool = False
-    """Whether the sender has no address but its own, and so could not find another tree."""
+    """Whether the sender's `join` list has no address but its own, so that it could not find another tree."""
     is_member: bool = False
     """Whether the answering node is in a tree. This can be true although `path` is empty."""
 

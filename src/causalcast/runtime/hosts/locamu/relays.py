@@ -46,7 +46,7 @@ class TreeRelays:
     """The tunnels that begin at one node, end there, or pass through it; see the module."""
 
     def __init__(self, host: DurableHost, mesh: TreeMesh, tree: Callable[[], Neighbourhood]) -> None:
-        """`tree` returns the membership layer, which a recovery replaces."""
+        """`tree` returns the node's current membership layer, which is a new object after a recovery."""
         self._host = host
         self._mesh = mesh
         self._tree = tree

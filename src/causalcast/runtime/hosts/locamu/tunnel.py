@@ -50,7 +50,7 @@ class ChunkReader(Protocol):
 
 
 class Splice:
-    """One direction of a tunnel at a node in between."""
+    """Forwards one direction of a tunnel at an intermediate node."""
 
     def __init__(self, onward: Rpc, end: Callable[[Rpc], None]) -> None:
         """`end` closes an RPC after the data that is already queued on it."""
@@ -77,7 +77,7 @@ class TunnelConnection(Connection[MemberLink]):
         super().__init__(owner, link)
         self.peer = peer
         self.relay = relay
-        self._traffic = ByteCounts()  # the RPC counts these bytes
+        self._traffic = ByteCounts()  # unused, since the tunnel's RPC counts the traffic
 
     @override
     def require_name(self, peer: ProcessId) -> None:
