@@ -20,6 +20,9 @@ theme:
       scheme: slate
       primary: indigo
 
+extra_css:
+  - assets/site.css
+
 nav:
   - Overview: index.md
   - Start:
@@ -98,7 +101,8 @@ markdown_extensions:
   - tables
   - toc:
       permalink: true
-  - pymdownx.highlight
+  - pymdownx.highlight:
+      pygments_lang_class: true  # for assets/site.css
   - pymdownx.superfences:
       custom_fences:
         - name: mermaid
