@@ -19,9 +19,9 @@ import msgspec
 from causalcast.runtime.journal.database import EncodedRows, decoded_keys, encoded_keys
 
 PACKED_VALUE_BYTES: Final = 2 * 2**20
-"""The most bytes of values with which a group of rows is still packed into one block.
+"""The largest total size of values for which a group of rows is packed into one block of memory.
 
-Beside larger values the objects add little memory, and copying the values would take long.
+With larger values, the overhead of separate Python objects is negligible, and copying would take long.
 """
 CHANGES_AT_ONCE: Final = 2_048
 """The most changed rows that `BulkRows.take` yields in one group."""
@@ -45,7 +45,7 @@ class BulkRows:
         return bool(self._stored or self._changes)
 
     def add_stored(self, group: EncodedRows) -> list[tuple[str, bytes]]:
-        """Buffer the rows of a snapshot's `group` whose keys sort at or after `first_key`, and return the rest."""
+        """Buffer the rows in a snapshot's `group` whose keys sort at or after `first_key`; return the other rows."""
         (first_key,) = encoded_keys([self._first_key])
         keys, values = group
         others = []

@@ -27,7 +27,7 @@ class FastPath:
     def __init__(self, take: Callable[[], Event] | None = None, grants: Grants | None = None) -> None:
         """Without arguments, this creates the disabled fast path of a group that has no host yet."""
         self.queue: deque[Event] = deque()
-        """The inbox's queue while `take` may be called without further checks, and an empty deque at other times."""
+        """The event queue while the fast path is enabled, and an empty deque while it is disabled."""
         self.take = take or self.queue.popleft
         """Removes the first event from the inbox's queue, and tells the protocol that it was consumed."""
         self.grant = (grants or Grants()).takes
@@ -38,7 +38,7 @@ class FastPath:
         self.queue = queue
 
     def close(self) -> None:
-        """Disable the fast path, so that iteration makes all checks. No batch of events (grant) may be open."""
+        """Disable the fast path, so that iteration checks each event. No batch of events may be open."""
         self.queue = deque()
 
     def take_by(self, take: Callable[[], Event]) -> None:
@@ -47,7 +47,7 @@ class FastPath:
         self.grant = Grants().takes
 
     def ready_after(self, taken: Event, most: int, counts: dict[type, int]) -> list[Event]:
-        """Consume queued events, and return them after `taken`, up to `most` in all. Count them in `counts` by type."""
+        """Return the event `taken` and further consumed events, up to `most` in all. Tally their types in `counts`."""
         queue = self.queue
         grant = self.grant
         events = [taken]

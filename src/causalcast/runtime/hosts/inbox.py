@@ -37,7 +37,7 @@ class Inbox:
     """The queue of events of one host, and its bounds."""
 
     folds: ClassVar[bool] = False
-    """Whether `fold` can remove `Stable` events from the event queue for the caller to keep, see `Idleness`."""
+    """Whether `fold` can take `Stable` events out of the event queue and give them to its caller, see `Idleness`."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -110,7 +110,7 @@ class Inbox:
         self._host.mesh.update_reading()
 
     def _measure(self) -> None:
-        """Work out whether the queue is too full to read. Reading that has stopped resumes at half the bounds."""
+        """Decide whether the event queue is too full to read the links. Reading resumes once it is half empty."""
         self.is_full = not self._waiting and self.queue_reaches(1 / 2 if self.is_full else 1)
         if self.is_full:
             self.full_queue.watch()
@@ -124,7 +124,7 @@ class Inbox:
             self.update_reading()
 
     def wake_by(self, on_arrival: Callable[[], object]) -> None:
-        """Call `on_arrival` from now on when there are events, instead of setting `arrived`."""
+        """Call `on_arrival` from now on when events are queued, instead of setting the flag `arrived`."""
         self.on_arrival = on_arrival
 
     def report_gaps(self, gaps: Sequence[Gap], why: str = "were not kept for it") -> None:

@@ -78,7 +78,7 @@ class LagWatch:
         self._polling = timers.call_within(LAG_IDLE_S, partial(self._poll, timers))
 
     def stop(self) -> None:
-        """Stop sampling."""
+        """Stop sampling the peers' lag."""
         self._counts = None
         if self._polling is not None:
             self._polling.cancel()
@@ -106,7 +106,7 @@ class LagWatch:
         return ages
 
     def _unlinked_ages(self, now: float) -> dict[ProcessId, float]:
-        """Return the lag of late peers whose links have ended. It keeps growing, since nothing was acknowledged."""
+        """Return the lag of lagging peers whose links have ended. It keeps growing, as they acknowledge nothing."""
         return {
             peer: round(seconds + now - then, 3)
             for peer, (then, seconds) in self._late.items()
@@ -114,7 +114,7 @@ class LagWatch:
         }
 
     def _sample(self, now: float) -> dict[ProcessId, float]:
-        """Record the time of newly unacknowledged items, and return the age of each peer's oldest item."""
+        """Timestamp newly unacknowledged messages, and return the age of each peer's oldest unacknowledged one."""
         if self._counts is None:
             return {}
         self._end_grant()
@@ -125,7 +125,8 @@ class LagWatch:
         longest: dict[Hashable, int] = {}
         for sequence, last, length, _ in waiting:
             ledger = ledgers.get(sequence) or self._ledgers.get(sequence)
-            # Start a new record if the numbers have gone back, as when a link renumbers its frames.
+            # Start a new record of send times if the sequence numbers have decreased, as when a link renumbers its
+            # frames.
             if ledger is None or last < ledger.last:
                 ledger = Lag(now_ms)
             if last > ledger.last:
@@ -146,8 +147,8 @@ class LagWatch:
         ages = self._sample(now)
         self._polling = timers.call_within(NEXT_BEAT_S if ages else LAG_IDLE_S, partial(self._poll, timers))
         late = [peer for peer, seconds in ages.items() if seconds > STALL_WARNING_S]
-        # The sign that this member is behind on a peer's data vanishes with each answered probe, so remember it for a
-        # while.
+        # The evidence that this member is behind in reading a peer's data vanishes with each answered probe, so
+        # remember that evidence for `LAG_WARNING_S`.
         self._behind_on = {peer: then for peer, then in self._behind_on.items() if now - then < LAG_WARNING_S}
         self._behind_on |= dict.fromkeys(filter(self._facts.is_behind_on, late), now)
         slow = self._slow_peers(ages)

@@ -43,7 +43,7 @@ class Backlog(Protocol):
     """The bound on the messages that are kept for unreachable members."""
 
     def limit_backlog(self, size: int) -> None:
-        """Keep at most `size` bytes from now on."""
+        """Limit the backlog of messages for unreachable members to `size` bytes from now on."""
 
     def declare_backlog_full(self, *, full: bool) -> None:
         """Act as if the backlog for unreachable members were at its limit, or with `full` false stop doing so."""
@@ -68,7 +68,7 @@ class Multicast(Protocol):
         """Whether events wait for a call of `unseal`."""
 
     def send(self, payload: bytes, topic: str, to: tuple[ProcessId, ...], sealed: bytes = b"") -> Tag:
-        """Send `payload` to the members `to`, or to the holders of `topic` if `to` is empty. Raises as `broadcast`."""
+        """Multicast `payload` to the members `to`, or else to those that store `topic`. Raises as `broadcast` does."""
 
     def unseal(self) -> None:
         """Have the application decrypt the sealed payloads that queued events are waiting for."""

@@ -14,7 +14,7 @@ from causalcast.runtime.limits import BUS_BACKLOG_BYTES, BUS_START_S, BUS_WELCOM
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Policy:
-    """The rules in which a bus member and a group member differ. Only these two combinations of rules are tested."""
+    """The rules in which a `Bus` and a `Group` member differ. Only a bus's values and a group's values are tested."""
 
     skips_unreachable: bool
     """Whether the member bootstraps or joins although some addresses of its `join` list do not answer."""
@@ -54,7 +54,8 @@ def group_policy() -> Policy:
         flushes_before_close=False,
         reads_envelopes=False,
         has_operator=True,
-        # The round is long, to allow for DNS: only a resolver can be slower than a dial and a handshake.
+        # A round of queries to the seeds is long, to allow for DNS: only a resolver can be slower than a dial and a
+        # handshake.
         discovery_round_s=3 * JOIN_S,
         welcome_s=WELCOME_S,
         backlog_memory_bytes=0,
@@ -75,7 +76,7 @@ def bus_policy() -> Policy:
         has_operator=False,
         discovery_round_s=BUS_START_S,
         welcome_s=BUS_WELCOME_S,
-        # Allow for more than the limit of the backlog for unreachable members, since other members keep sending until
-        # they reach their own limits.
+        # Keep more bytes in memory than the limit of the backlog for unreachable members, since other members keep
+        # sending until they reach their own limits.
         backlog_memory_bytes=2 * BUS_BACKLOG_BYTES,
     )

@@ -41,8 +41,8 @@ class StoreOptions:
     `load` and `set_aside` get them from `State.take_bulk`.
     """
     decided_row: str | None = None
-    """The key of a row of `Group.state` with a MessagePack map from identities to counters.
+    """The key of a row of `Group.state` with a MessagePack map from member identities to message counters.
 
-    The member treats the messages up to these counters as stable when another member has evicted it. So it does not
-    discard them, and the two report a conflict. The store names the writes that a quorum has acknowledged.
+    The key-value store records there the writes that a quorum has acknowledged. An evicted member treats the messages
+    up to those counters as stable. So it does not discard them, and it and the evicting member report a conflict.
     """

@@ -14,7 +14,7 @@ class TopicFilter:
     __slots__ = ("_has_labels", "left")
 
     def __init__(self, *, has_labels: bool) -> None:
-        """`has_labels` says that every member receives all topics. Otherwise no event needs to be filtered."""
+        """`has_labels` says that every member receives all topics, so that unsubscribed topics need filtering."""
         self._has_labels = has_labels
         self.left: dict[str, None] = {}
         """The topics that are unsubscribed, the oldest first. A journal's snapshot has them."""

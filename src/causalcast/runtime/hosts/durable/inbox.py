@@ -95,7 +95,7 @@ class DurableInbox(Inbox):
         host.mesh.update_reading()
 
     def allow_more_pending(self, count: int) -> None:
-        """Let `count` more messages of each peer than `PENDING_MESSAGES` wait for their causal predecessors."""
+        """Raise the limit on each peer's messages that await causal predecessors to `PENDING_MESSAGES + count`."""
         self._more_pending = count
 
     def restore(self, state: HostState) -> None:

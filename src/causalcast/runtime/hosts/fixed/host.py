@@ -113,8 +113,8 @@ class FixedTCBHost(DurableHost):
 
     @override
     def received(self, link: DurableLink, bodies: Sequence[bytes]) -> None:
-        # Record the peer's message-id suffix here too, since its first frames may arrive with its handshake, before
-        # `met` is called.
+        # Record the suffix that makes the peer's message ids unique here as well as in `met`, since the peer's first
+        # frames may arrive with its handshake, before `met` is called.
         if link.peer_suffix is not None and link.peer not in self.roster.suffixes:
             self.perform(SuffixDrawn(link.peer_suffix, link.peer))
         super().received(link, bodies)

@@ -44,7 +44,8 @@ class FixedLiveness(DurableLiveness):
         if self.gossip is not None:
             self.gossip.start()
         if isinstance(host.stack, CubeStack):
-            # A recovered process still has its suspicions, and only the detector withdraws them.
+            # A protocol restored from its journal still suspects the peers that it suspected before, and only the
+            # failure detector can withdraw a suspicion.
             names = host.roster.names
             now = host.loop.time()
             suspects = (names[slot] for slot in members_of(everyone(len(names)) & ~cube_of(host).correct))
@@ -123,8 +124,8 @@ class FixedLiveness(DurableLiveness):
         # Announce suspicions only on stacks that tolerate failures. Programs for the other stacks expect no such event.
         if stack.suspects:
             self.announce_suspicions()
-        # A crashed member's messages are relayed over the other links, behind those links' buffered frames. So allow
-        # more messages to wait for their causal predecessors.
+        # A crashed member's messages are relayed over other members' links, where they queue behind buffered frames. So
+        # allow more messages to wait for their causal predecessors.
         host.inbox.allow_more_pending(2 * RESEND_FRAMES if stack.relays and self.detector.silent else 0)
         if stack.suspects or stack.relays:
             host.perform(Trusted(peer) if seconds is None else Suspected(peer))

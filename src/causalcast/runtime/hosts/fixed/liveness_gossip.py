@@ -47,7 +47,7 @@ class Rumour(WireMessage, frozen=True, array_like=True, gc=False, tag=62):
     left: list[str]
     """The members that have shut down permanently."""
     current: list[str] = msgspec.field(default_factory=list)
-    """Unused. It keeps the positions of the other fields."""
+    """An unused field, which keeps the positions of the later fields in the encoding."""
 
 
 def with_liveness_gossip(stack: Stack) -> Stack:
@@ -106,7 +106,7 @@ class LivenessGossip:
         self._ticking = self._loop.call_later(SUSPECT_S / DETECTIONS, self.poll)
 
     def stop(self) -> None:
-        """Stop polling."""
+        """Stop the periodic review of gossip and connections."""
         if self._ticking is not None:
             self._ticking.cancel()
             self._ticking = None
@@ -133,7 +133,7 @@ class LivenessGossip:
     def met(self, link: DurableLink) -> None:
         """Record the incarnation of a peer that has connected, and plan to resend all gossip to it."""
         self._learn_incarnation(link.peer, link.incarnation)
-        # The peer may have restarted before it could act on earlier gossip.
+        # The peer may have restarted before it could act on the gossip that it was sent earlier.
         self._told.discard(link.peer)
         self.end_calm()
 
@@ -192,7 +192,7 @@ class LivenessGossip:
             self._look_in(0)
 
     def end_calm(self) -> None:
-        """Return to frequent polls, because something has changed."""
+        """Review gossip and connections frequently again, because the idle period has ended."""
         if self._is_calm:
             self._look_in(SUSPECT_S / DETECTIONS)
 

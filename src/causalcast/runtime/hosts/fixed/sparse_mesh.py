@@ -96,8 +96,8 @@ class SparseMesh(Mesh):
             if self._is_wanted(link) or link.progress != demand.progress:
                 demand.used = now
                 demand.progress = link.progress
-            # The member that asks to be dialled stops wanting an unused connection sooner than the dialler does.
-            # Otherwise it would ask for the connection again when the dialler closes it.
+            # Of a connection's two ends, the end that asks to be dialled stops wanting an unused connection first.
+            # Otherwise it would ask for the connection again when the dialling end closes it.
             elif now - demand.used > (UNUSED_S if self._name < peer else UNUSED_S / 2):
                 del self._demands[peer]
                 demand.task.cancel()
@@ -110,8 +110,8 @@ class SparseMesh(Mesh):
 
         These are the peers that have not left, and are either needed or have never been met.
         """
-        # Watch all members that have never connected at once. Otherwise each suspicion would only make the next absent
-        # member a neighbour, and the absent members would time out one by one.
+        # Watch all never-connected members simultaneously. If only neighbours were watched, each suspicion would make
+        # the next absent member a neighbour, and the absent members would time out one by one.
         for peer, link in self.links.items():
             if not (link.incarnation or link.departed):
                 yield peer, -math.inf

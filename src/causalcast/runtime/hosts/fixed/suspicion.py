@@ -58,7 +58,8 @@ class Detector:
             elif peer in self.silent and now - heard <= SUSPECT_S:
                 del self.silent[peer]
                 self._changed(peer)
-        # A late poll shows that this process was suspended. So the last polls before a suspicion are always frequent.
+        # Only a late poll reveals that this process was suspended, so poll frequently just before a peer's silence
+        # would reach the timeout.
         pause = min(ABSENT_S + step - longest, NEXT_BEAT_S)
         if pause > step and not self.silent and not self._ticking.cancelled():
             self._pause = pause

@@ -25,11 +25,11 @@ For any further catch-up, the reported lag counts only the time in the session's
 class _CatchUp(NamedTuple):
     session: Session
     made_bytes: int
-    """The offset in the session's output at which the resent older messages end."""
+    """The offset in the session's output at which the messages resent to a neighbour that lacked them end."""
     waiting_bytes: int
-    """The bytes that the session had yet to transmit, including the older messages, when these were queued."""
+    """The session's untransmitted bytes just after the messages that its peer lacked were queued on it."""
     position: int
-    """The position in the protocol's log of delivered messages when the older messages were queued."""
+    """The position in the protocol's log of delivered messages when the messages that the peer lacked were queued."""
     messages: int
 
 
@@ -44,7 +44,7 @@ class CatchUps:
         self._running: dict[ProcessId, list[_CatchUp]] = {}
 
     def began(self, peer: ProcessId, messages: int) -> None:
-        """Record that older messages, `messages` in number, have just been queued for `peer`, which lacks them."""
+        """Record that a number (`messages`) of older messages was just queued for `peer`, which lacks them."""
         session = self._sessions.session_with(peer)
         if session is None or not messages:
             return
@@ -63,7 +63,8 @@ class CatchUps:
     def uncarried(self) -> Iterator[Unacknowledged]:
         """Yield how many messages each neighbour that is catching up still lacks, estimated from the unsent bytes."""
         position = self._layer.position
-        # No neighbour is known to lack the retained messages, but their delivery times are needed if a new one does.
+        # No neighbour is known to lack the retained messages, but their delivery times are needed to compute the lag of
+        # a new neighbour that lacks them.
         yield Unacknowledged(_DELIVERED, position, self._layer.kept_count, ())
         for peer, running in [*self._running.items()]:
             waiting = [(each, left) for each in running if (left := self._left_bytes(peer, each)) > 0]

@@ -179,7 +179,7 @@ class CongestionControl:
             self._resuming = self._loop.call_at(self._paused_until, self._resume, self._paused_until)
 
     def _resume(self, due: float) -> None:
-        """End the pause that was to last until `due`. If it has been renewed, refill the allowance instead."""
+        """End the senders' pause that was to last until `due`. If it was renewed, refill their byte allowance."""
         self.is_paused = self._paused_until > due
         if self.is_paused:
             self.allowance = min(self.allowance + (due - self._refilled_at) * PACED_BYTES_PER_S, PACED_BURST_BYTES)

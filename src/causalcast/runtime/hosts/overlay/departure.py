@@ -109,7 +109,7 @@ class OverlayDeparture(Departure):
         if host.failure is not None:
             return
         host.stop_holding_writes()
-        # Save now, since waiting for the neighbours may use up the whole timeout of the close.
+        # Save the state now, since waiting for the neighbours may use up the whole timeout of `close`.
         host.storage.save_soon()
         if host.membership.is_member and not host.is_retired:
             await self._pass_all_on()

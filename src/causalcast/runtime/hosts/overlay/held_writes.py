@@ -34,10 +34,11 @@ class HeldWrites:
         return True
 
     def count(self, frames: int) -> None:
-        """Add `frames` to the current period's count, and send all delayed frames if it exceeds `HELD_FRAMES`."""
+        """Count `frames` more delayed frames in this period, and send all of them once they exceed `HELD_FRAMES`."""
         if self._timer is None:
             loop = asyncio.get_running_loop()
-            # Waking a process costs more than a write, so the members of one machine end their periods together.
+            # Waking a process costs more than a write, so align the timer to make the members of one machine write
+            # their delayed frames together.
             self._timer = loop.call_at((loop.time() // HOLD_S + 1) * HOLD_S, self._end_period)
         self._frames += frames
         if self._frames > HELD_FRAMES:

@@ -52,8 +52,8 @@ class OverlayLiveness(Liveness):
         yield from host.mesh.uncarried()
         if host.layer is not None:
             yield from host.catch_ups.uncarried()
-            # Every delivered message is also queued for each lazy link (a link outside the broadcast tree), so the
-            # count of deliveries numbers these queues.
+            # Every delivered message is also queued for each link outside the broadcast tree, so the count of
+            # deliveries serves as the sequence number of those links' queues.
             delivered = counts[Tag] + counts[Delivered] + len(host.inbox.queue)
             for peer, length in host.layer.withheld_counts().items():
                 yield Unacknowledged(("withheld", peer), delivered, length, (peer,))

@@ -40,7 +40,7 @@ class OverlayMembership(Membership):
         super().__init__(host)
         self._contacts = host.settings.contacts
         self._contact: ProcessId | None = None
-        """The member that was asked to admit this process, while the session with it lasts."""
+        """The member that this process has asked for admission, while the session with that member lasts."""
         self.is_member = not self._contacts
         """Whether this process has joined or bootstrapped its group, and has not begun to leave."""
 
@@ -158,7 +158,7 @@ class OverlayMembership(Membership):
         return self._host.mesh.book.address(peer)
 
     def suppress_outdated(self, message: Outdated) -> None:
-        """Suppress the messages that `message` says predate this member's restart, or forward it to its addressee."""
+        """Suppress the messages that `message` says predate this member's restart, or relay it to its addressee."""
         host = self._host
         session = host.mesh.session_with(message.member)
         if message.member == host.name and host.restarts is not None:

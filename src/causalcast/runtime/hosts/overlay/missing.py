@@ -19,7 +19,7 @@ from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import MISSED_S
 
 MISSING_NAMES: Final = 16
-"""The most missing members to remember; the latest are kept. One missing member is enough to refuse a leave."""
+"""The most vanished (unreachable, not shut down) members to remember. Even one is enough to refuse a leave."""
 
 
 class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210):
@@ -27,7 +27,7 @@ class MissingReport(WireMessage, frozen=True, array_like=True, gc=False, tag=210
 
     names: tuple[str, ...]
     details: tuple[tuple[int, bool], ...]
-    """For each name, the seconds for which it has been missing, and whether its link has failed."""
+    """For each vanished member, the seconds since it became unreachable, and whether its link has failed."""
     left: list[str]
     """The members that have lately announced their shutdown to the sender, but perhaps not to the receiver."""
 
@@ -36,7 +36,7 @@ class _Disappearance(NamedTuple):
     since: float
     has_failed: bool
     has_answered: bool = False
-    """Whether the member has completed a handshake since it was last marked as missing."""
+    """Whether the member has completed a handshake since it was last found to be unreachable."""
 
 
 class MissingMembers:
@@ -55,7 +55,7 @@ class MissingMembers:
         return len(self._entries)
 
     def seconds(self, name: ProcessId) -> float:
-        """Return for how long `name` has been missing; 0 if it is not."""
+        """Return the seconds since the member `name` vanished without a graceful shutdown, or 0 if it has not."""
         return time.monotonic() - self._entries[name].since if name in self._entries else 0.0
 
     def is_going(self, name: ProcessId) -> bool:
@@ -63,7 +63,7 @@ class MissingMembers:
         return name in self._reporters
 
     def add(self, name: ProcessId, *, has_failed: bool, age_s: float = 0) -> None:
-        """Mark `name` as missing, either because its link has failed or because its answer is late."""
+        """Record that the member `name` has vanished: its link has failed, or its answer to a probe is late."""
         entries = self._entries
         if name not in entries or (has_failed and not entries[name].has_failed):
             entries[name] = _Disappearance(time.monotonic() - age_s, has_failed)
@@ -73,7 +73,7 @@ class MissingMembers:
             del entries[min(entries, key=entries.__getitem__)]
 
     def heard_from(self, identity: ProcessId) -> None:
-        """Unmark `identity` and its earlier incarnations as missing, since it has connected or shut down gracefully."""
+        """Stop counting any incarnation of `identity` as vanished, since it has connected or shut down gracefully."""
         self._left_at.pop(identity, None)
         name = member_name(identity)
         self._entries = {each: entry for each, entry in self._entries.items() if member_name(each) != name}
@@ -89,12 +89,12 @@ class MissingMembers:
             self._entries[identity] = entry._replace(has_answered=True)
 
     def linked(self, neighbours: Collection[ProcessId]) -> None:
-        """Unmark as missing the `neighbours` that have `answered`. Any other session may be dead without a reset."""
+        """Stop counting as vanished the `neighbours` with a new handshake. An older session may be silently dead."""
         for name in [name for name, entry in self._entries.items() if entry.has_answered and name in neighbours]:
             self.heard_from(name)
 
     def left(self, identity: ProcessId) -> None:
-        """Note the graceful shutdown of `identity`, which outweighs the reports of other members for `MISSED_S`."""
+        """Note that `identity` has shut down gracefully. Reports that it has vanished are ignored for `MISSED_S`."""
         self.heard_from(identity)
         self._left_at[identity] = time.monotonic()
         if len(self._left_at) > MISSING_NAMES:
@@ -112,18 +112,18 @@ class MissingMembers:
             del self._entries[name]
 
     def expire(self) -> None:
-        """Forget the members that have been missing for `MISSED_S`, which are presumed dead."""
+        """Forget the members that have been unreachable for `MISSED_S`, which are presumed dead."""
         now = time.monotonic()
         self._entries = {name: entry for name, entry in self._entries.items() if now - entry.since < MISSED_S}
 
     def report(self) -> MissingReport:
-        """Return the message that tells a neighbour which members are missing and which have lately left."""
+        """Return the message that tells a neighbour which members have vanished and which have lately left."""
         now = time.monotonic()
         details = tuple((round(now - entry.since), entry.has_failed) for entry in self._entries.values())
         return MissingReport(tuple(self._entries), details, self._recent_leavers())
 
     def inherit(self, report: MissingReport, leaver: ProcessId, me: ProcessId) -> None:
-        """Adopt the missing members that `leaver` reports, except this member (`me`) and members known to have left."""
+        """Adopt the `leaver`'s list of vanished members, except this member (`me`) and members known to have left."""
         self._reporters.append(leaver)
         for name, (age_s, has_failed) in zip(report.names, report.details, strict=False):
             self.add(name, has_failed=has_failed, age_s=age_s)

@@ -28,7 +28,7 @@ from causalcast.protocols import WireMessage
 from causalcast.runtime.limits import ORIGIN_RUNS, TOLD_NAMES
 
 _FORGET_TRIES: Final = 4
-"""The most old names to consider for eviction from the table each time a new name is added."""
+"""The most old names to consider for removal from the table of incarnations each time a name is added."""
 _COUNTS: Final = ("counts", "dormant")
 """The fields of a protocol's messages that pair origins with numbers."""
 
@@ -61,23 +61,24 @@ class OriginRuns:
     def __init__(self, me: ProcessId, incarnation: int, group: str, is_used: Callable[[ProcessId], bool]) -> None:
         """`is_used` returns whether a session or the protocol still relies on which incarnation a name stands for."""
         self.rosters: dict[ProcessId, RunRoster] = {}
-        """For each plain member name, the roster in its messages' tags, which records the name's incarnation."""
+        """For each member name, the member list in its messages' tags, which records the name's incarnation."""
         if me == member_name(me):
             self.rosters[me] = RunRoster(group, incarnation >> 2 & (1 << SUFFIX_BITS) - 1)
         self._group = group
         self._is_used = is_used
         self._others: deque[ProcessId] = deque()
-        """The names of other members in `rosters`, in the order in which they may be forgotten."""
+        """The other members' names with a recorded incarnation, in the order in which they may be forgotten."""
 
     def to_tell(self, origins: Iterable[ProcessId], session: SessionOrigins) -> dict[ProcessId, int]:
-        """Return the incarnations (runs) that the peer of `session` needs to resolve `origins`; mark them as sent."""
+        """Return the incarnations of `origins` to announce to the peer of `session`, and mark them as announced."""
         runs = {}
         for origin in origins:
             name = member_name(origin)
             roster = self.rosters.get(name)
             if roster is not None:
                 runs[name] = roster.run
-            # A name whose incarnation is still unknown is not marked as sent, so it is announced once that is known.
+            # A member name whose incarnation is still unknown is not marked as announced, so that its incarnation is
+            # announced once it is known.
             if roster is not None or name != origin:
                 session.told.add(origin)
         if len(session.told) > TOLD_NAMES:
@@ -111,7 +112,7 @@ class OriginRuns:
 
 
 def origins_in(message: Any) -> Iterable[ProcessId]:
-    """Return the origins that a broadcast protocol's message names. A `Past` adds none to those of its `State`."""
+    """Return the senders that a protocol message mentions. A `Past` message mentions only those of its `State`."""
     counted = [origin for field in _COUNTS for origin, _ in getattr(message, field, ())]
     return (message.origin, *counted) if hasattr(message, "origin") else counted
 

@@ -34,11 +34,11 @@ from causalcast.runtime.transport.frames import Hello
 MARK_S: Final = 0.1
 """The resolution, in seconds, with which delivery times are recorded."""
 MARKS: Final = 256
-"""The most delivery times to record. A member that is sending notices a lost neighbour before they run out."""
+"""The most message delivery times to record. A sending member notices a lost neighbour before they are overwritten."""
 STARTS: Final = 8
 """The most joiners whose start times a bootstrapping member announces in its hellos; the latest are kept."""
 STARTED_NAME_BYTES: Final = 96
-"""The longest name of a joiner whose start time is announced, since the size of a hello is limited."""
+"""The longest joiner's name for which a handshake announces a start time, since a handshake's size is limited."""
 HOLDERS: Final = 256
 """The most names and addresses for which to remember the incarnation that holds them; the latest are kept."""
 
@@ -62,7 +62,7 @@ class _Holder(NamedTuple):
 
     incarnation: int
     loss: _Mark | None = None
-    """The time and log position at which this member lost the incarnation as a neighbour, or `None`."""
+    """The time and delivery-log position at which this member's link to the incarnation ended, or `None`."""
     predecessor: _Holder | None = None
 
 
@@ -78,7 +78,7 @@ class Restarts:
         self._layer = layer
         self._times = array("d")
         self._positions = array("q")
-        """With `_times`, the latest `MARKS` pairs of a time and a log position. Arrays use less memory than tuples."""
+        """The delivery-log positions at the latest `MARKS` times in `_times`. Arrays use less memory than tuples."""
         self._next_mark_at = -math.inf
         self._holders: dict[Address | str, _Holder] = {}
 
@@ -134,8 +134,8 @@ class Restarts:
             losses = [each.loss for each in predecessors if is_founder and each.loss and each.loss.time <= started_at]
             latest = map(_Mark, self._times, self._positions)
             at_start = [each for each in latest if each.time <= started_at] if predecessors else []
-            # If the restarted member was away for long, the log no longer reaches back to its loss. Use the position at
-            # its start then.
+            # If the restarted member was away for long, the log of delivered messages no longer reaches back to its
+            # disconnection. Then use the log's position at the time of its restart.
             found = (self._layer.counts_at(max(marks).position) for marks in (losses, at_start) if marks)
             if counts := next(filter(None, found), None):
                 yield Outdated(member, counts)

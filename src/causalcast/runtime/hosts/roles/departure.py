@@ -48,7 +48,7 @@ class Departure(ABC):
 
     @property
     def leave_s(self) -> float:
-        """How long a leave waits for its acknowledgement, unless the application says otherwise."""
+        """How long a leaving member waits for the group to confirm its leave, unless the application sets a time."""
         return LINGER_S
 
     async def prepare_leave(self, seconds: float) -> None:

@@ -26,7 +26,7 @@ class Membership(ABC):
     def __init__(self, host: BaseHost) -> None:
         self._host = host
         self.found_nobody = False
-        """Whether this member has bootstrapped its group because no other address of its list answered."""
+        """Whether this member has bootstrapped its group because no other seed address answered."""
         self.is_evicted = False
         """Whether this member was evicted or has lost a split brain. No further events are queued afterwards."""
         self.left = False
@@ -91,7 +91,8 @@ class Membership(ABC):
         if isinstance(event, MembershipChanged) and self.identity in event.joined:
             host.take()
             if host.storage.undone is not None:
-                # Add the event now, since a snapshot may be taken before the member has finished joining.
+                # Keep the join event for redelivery now, since a snapshot may be taken before the member has finished
+                # joining.
                 host.storage.undone.append(event)
             return event
         return None
@@ -120,7 +121,7 @@ class Membership(ABC):
 
     @property
     def has_reached_nobody(self) -> bool:
-        """Whether the list of addresses names other members, and no member has ever been connected."""
+        """Whether other members' addresses are configured, but no member has ever been connected."""
         host = self._host
         return bool(host.settings.peers or self.found_nobody) and not host.mesh.has_connected
 
@@ -141,5 +142,5 @@ class Membership(ABC):
             )
 
     def note_bootstrap(self, *, found_nobody: bool) -> None:
-        """Note whether this member bootstraps its group only because no other address of its list has answered."""
+        """Note whether this member bootstraps its group only because no other seed address has answered."""
         self.found_nobody = found_nobody

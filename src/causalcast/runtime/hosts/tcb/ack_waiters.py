@@ -46,7 +46,7 @@ class _OriginWaiters:
                 self.wake(first, bisect_right(self.waiters, count, key=_COUNTER))
 
     def wake(self, first: int = 0, end: int | None = None) -> None:
-        """Wake and remove the waiters in the slice `first:end` of the sorted list."""
+        """Wake and remove the tasks that await acknowledgements in the slice `first:end` of `waiters`."""
         for _, waiter in self.waiters[first:end]:
             if not waiter.done():
                 waiter.set_result(None)

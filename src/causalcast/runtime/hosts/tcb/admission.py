@@ -99,7 +99,8 @@ class Admission:
             elif not host.busy:
                 self.pausing = True
                 self._due = asyncio.get_running_loop().call_later(SETTLE_S, self._consider)
-        # Keep reading if the application consumes nothing, since it may be waiting for a message from the network.
+        # Keep reading the links if the application consumes no events, since it may be waiting for a message from the
+        # network.
         draining = bool(host.protocol.gauges.joiners) and (self.pausing or self._is_taking_events())
         if draining != self.draining:
             self.draining = draining
@@ -238,7 +239,7 @@ class Admission:
         protocol = host.protocol
         me = mesh.me
         name = question.name
-        # Read the membership first, since the caller's claim to a name evicts the members that had that name before.
+        # Read the membership first, since a joiner's claim to a name evicts the members that had that name before.
         expects = self._expects(name)
         present = protocol.present()
         # A caller that is already a member gives its full identity, so strip any incarnation suffix to get its name.

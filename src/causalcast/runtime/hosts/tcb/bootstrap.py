@@ -89,7 +89,7 @@ class Bootstrap:
         """
         self._host = host
         self._has_unreachable_caller = False
-        """Whether a member has called this process as its seed, and could not be reached since."""
+        """Whether a member has contacted this process as its seed, and has been unreachable from here since."""
         self._mesh = host.mesh
         self.lines = ContactLines(host.mesh)
         self._settings = host.settings
@@ -161,8 +161,8 @@ class Bootstrap:
             if members:
                 waits_for_restarts = host.waits_for_restarts and host.departure.leaves
                 if waits_for_restarts and time.monotonic() - self._began < RESTART_S:
-                    # Wait before joining: the running group may be about to end, and this member would then miss the
-                    # first messages of the next group.
+                    # Wait before joining: the running group may be about to shut down and be bootstrapped again, and
+                    # this member would then miss the new group's first messages.
                     self.wait_for("the other initial members may be restarting too")
                 elif self._is_name_free(members):
                     preferred = donor or winner
@@ -170,10 +170,11 @@ class Bootstrap:
                     break
             elif not replies or (all_are_seeking and listed):
                 has_listened = listening_s >= least_s or not (replies or self._may_be_called)
-                # Two polls that find an identical set of processes prove that at some moment none of them was a member.
+                # If two consecutive polls of the seeds find identical starting processes, then at some moment none of
+                # those processes was a member.
                 is_founder = decision.bootstraps and (seekers == before or skips_unreachable)
-                # A bus bootstraps after `JOIN_S` anyway, since the chosen process may not be a bus, and wait forever
-                # for an address.
+                # A bus bootstraps the group after `JOIN_S` even if another process was chosen to do so, since that
+                # process may not be a bus, and may wait forever for an address.
                 if has_listened and (not replies or is_founder or (skips_unreachable and listening_s > JOIN_S)):
                     has_missed_some = len(answers) < len(replies) or self._has_unreachable_caller
                     host.membership.note_bootstrap(
@@ -206,7 +207,7 @@ class Bootstrap:
         return self._settings.policy.discovery_round_s
 
     async def ask_all(self, addresses: Sequence[Address], wanted: Address | None) -> Replies:
-        """Ask every address at once. After a member has answered, only the address `wanted` is still waited for."""
+        """Query all `addresses` concurrently. Once a member has answered, wait only for the address `wanted`."""
         tasks = {each: asyncio.create_task(self._answer_of(each)) for each in addresses}
         pending = set(tasks.values())
         began = time.monotonic()
@@ -245,7 +246,7 @@ class Bootstrap:
         return member.state == self._settings.takes or self._settings.send_only
 
     def has_heard_seeds(self, replies: Replies) -> bool:
-        """Return whether every process of `join`, of `peers`, or else of the former group has answered."""
+        """Return whether all seeds have answered: those in `join` or `peers`, or else this member's former peers."""
         answers = {address: reply.incarnation for address, reply in replies.items() if isinstance(reply, PeerAnswer)}
         if self._settings.contacts:
             return self._host.join_list.all_have_answered(replies, answers)
@@ -275,15 +276,15 @@ class Bootstrap:
         )
 
     def _is_founder(self, answers: list[PeerAnswer]) -> bool:
-        """Return whether `answers` allow this process to bootstrap the group at once, alone or with its `peers`."""
+        """Return whether the seeds' `answers` let this process bootstrap the group at once, alone or with `peers`."""
         host = self._host
         if self._mesh.listed and not host.membership.lifecycle.rejoin_state.contacts:
             nobody_objects = all(answer.stage == "seeking" or answer.expects for answer in answers)
             is_expected = any(answer.expects for answer in answers)
             was_member = any(answer.knows and not answer.expects for answer in answers)
             return nobody_objects or (is_expected and not was_member)
-        # A process that has been a member knows that there was a group, so it bootstraps only if all its peers are new
-        # too.
+        # A former member knows that there was a group, so it bootstraps a new group only if all its peers answer that
+        # they are starting too.
         all_new = bool(self._mesh.listed) and len(answers) == len(host.membership.seeds)
         # Ignore this process's own answer, since it answers "busy" even to itself while it prepares the initial state.
         others = [answer for answer in answers if answer.incarnation != self._mesh.me.incarnation]
@@ -303,7 +304,7 @@ class Bootstrap:
         host.log(logging.INFO, "bootstraps the group" + (f" with {', '.join(self._mesh.listed)}" if founders else ""))
 
     def _assume(self, identity: str, group_id: str, founders: list[BookEntry], gone: dict[str, int]) -> None:
-        """Take `identity` in a group. A plain name gets a random suffix in its message ids, to keep these unique."""
+        """Adopt `identity` in a group. If it is the bare name, add a random suffix to keep message ids unique."""
         self._host.perform(Assumed(identity, group_id, founders, gone, self._settings.apply is not None))
         if identity == self._name:
             self._host.perform(SuffixDrawn(new_suffix()))
@@ -355,7 +356,7 @@ class Bootstrap:
         self.waiting = f"{members[address].identity} to admit it"
         has_predecessor = host.membership.lifecycle.rejoin_state != RejoinState() or self._asked_before
         is_name_used = has_predecessor or any(answer.knows for answer in members.values())
-        # Dots are numbered per identity, so an identity that may have sent anything must never be used again.
+        # Messages are numbered per identity, so an identity that may have sent anything must never be used again.
         identity = new_identity(self._name) if is_name_used else self._name
         if not is_name(identity):
             raise self._error("its name was used before and leaves no room for a suffix of 9 bytes; shorten it")
@@ -370,8 +371,8 @@ class Bootstrap:
                 await self._copy(address)
             contact = await self._persist(address, partial(self.lines.open_link, address, answer))
             if self._mesh.book.incarnation(contact) != answer.incarnation:
-                # Another process now has the contact's address. The former members in the earlier answer may be
-                # running, so start over.
+                # Another process now has the contact's address. Members that the previous process reported as gone may
+                # be running, so restart the join.
                 raise LinkError(f"{contact} has taken the place of {answer.identity}")
             host.perform(AskedToJoin(contact, bool(self._settings.takes and answer.state)))
             # The members' welcome messages arrive on the links, so read these although the application consumes no
@@ -455,14 +456,14 @@ class Bootstrap:
             try:
                 answer = await self._persist(address, partial(self._ask, address))
             except LinkError as error:
-                # This query only checks for progress. A busy contact may fail to answer it, and still admit this
-                # process.
+                # The failed query only checks the join's progress. A busy contact may fail to answer it, and still
+                # admit this process.
                 is_contact_busy = self._mesh.is_connected(contact) and error.code != REFUSED
                 if self._is_admitted() or (is_contact_busy and time.monotonic() - moved < BUSY_CONTACT_S):
                     pause = ASK_S
                     continue
                 raise
-            # A contact that is slow to answer is asked less often, since all its joiners ask.
+            # Query a slow contact less often, since all processes that join through it query it too.
             pause = min(max(ASK_AGAIN_S, time.monotonic() - asked_at), ASK_S)
             if answer.incarnation != self._mesh.book.incarnation(contact):
                 raise LinkError(f"{contact} was started again without its state")

@@ -89,7 +89,7 @@ class _Opening:
         """Set once the connection for calls is open, or the attempt has failed."""
         self.reason = "the connection was closed"
         self.is_outdated = False
-        """Whether the member's link has reconnected since this attempt began, so that a failure justifies a retry."""
+        """Whether the peer's link has reconnected since this connection attempt began, so that a retry may succeed."""
 
 
 class CallLines:
@@ -201,7 +201,7 @@ class CallLines:
         for bulk in (False, True):
             for line in self._lines.get((member, bulk), ()):
                 if line.rpc.error is None:
-                    # Cancelling the nonexistent call 0 has no effect at the peer.
+                    # Test the connection by cancelling the nonexistent call 0, which the peer ignores.
                     line.rpc.send(_CallPart(0), early=True)
 
     # ------------------------------------------------------------------ opening a connection
@@ -216,7 +216,8 @@ class CallLines:
             if lane in self._lines:
                 return self._lines[lane][0]
             opening = self._openings.get(lane)
-            # An attempt whose connection has ended stays registered for a moment, so replace it.
+            # A connection attempt stays registered for a moment after its connection has ended, so replace such an
+            # attempt.
             if opening is None or opening.over.is_set():
                 opening = self._open(lane, has_rung=self._mesh.ring(member, _RING_BITS[bulk]))
             await opening.over.wait()
@@ -310,7 +311,8 @@ class CallLines:
             if (reply := line.replies.pop(part.number, None)) is not None and not reply.done():
                 reply.set_result(part)
         elif part.body is None and part.patient:
-            # The caller asks again before this end has noticed that the first connection broke, so cancel the handler.
+            # The caller asks for its reply on a new connection before this member has noticed that the old connection
+            # broke, so cancel the call's handler.
             if call in self._patient_handlers:
                 self._patient_handlers[call].cancel()
             self._reply_and_keep(line, part, self._kept.get(call))

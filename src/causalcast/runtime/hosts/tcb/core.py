@@ -30,7 +30,7 @@ class MemberCore(Protocol):
 
     @property
     def mesh(self) -> DynamicMesh:
-        """The links and the address book."""
+        """The member's links to its peers, and the peers' addresses."""
 
     @property
     def membership(self) -> TCBMembership:

@@ -93,7 +93,7 @@ class TCBDeparture(Departure):
         def is_over() -> bool:
             return not host.membership.is_member or is_acknowledged() or is_futile()
 
-        # Ask only one member first, since each answer wakes a process and one acknowledgement is enough.
+        # Ask only one member for an acknowledgement at first, since each answer wakes a process and one is enough.
         if not (is_over() or (host.acknowledgements.requests.ask_one(sent) and await host.until(is_over, RECEIPT_S))):
             host.acknowledgements.requests.ask(host.name, sent)
             if await host.reachability.wait_for_listener(unless=is_over):
@@ -103,7 +103,7 @@ class TCBDeparture(Departure):
 
     @override
     def delivers_to_late_peer(self, *, was_running: bool) -> bool:
-        # The first process to use a name among the `peers` receives all messages, even if it starts late.
+        # The first process to run under a name listed in `peers` receives all messages, even if it starts late.
         return bool(self._host.settings.peers)
 
     @override
@@ -120,15 +120,17 @@ class TCBDeparture(Departure):
         had = self._host.protocol.column(origin)
         has = group.column(origin)
         if had is None or has is None:
-            # The old or the new group has no record of this origin. If the old group has forgotten it, its messages
-            # predate any split and are not missing. If only the new group has no record, they are missing.
+            # The group that this member has left, or the group that it has rejoined, has no record of the message's
+            # sender. If the old group has forgotten the sender, the message predates any partition and is not lost. If
+            # only the new group has no record, the new group lacks the message.
             return had is not None
         if has.runs and suffix_of(has.runs) == suffix_of(had.runs):
-            # A message that the new group lacks may only be late. It still counts as missing, since the rejoined
-            # member's messages do not depend on it and would overtake it.
+            # A message that the rejoined group lacks may only be late. It still counts as lost, since this member's new
+            # messages do not depend on it and would overtake it.
             return counter > has.count
-        # The new group knows this name only under another incarnation, such as an initial member of its own, and so
-        # lacks the message. If it knows no incarnation, as long after an eviction, compare the message counts.
+        # If the rejoined group knows the sender's name only under another incarnation, such as one of its own initial
+        # members, it lacks the message. If it knows no incarnation, as happens long after an eviction, compare the
+        # message counts.
         return bool(has.runs) or counter > has.count
 
     @override
@@ -213,7 +215,7 @@ class TCBDeparture(Departure):
         return event if isinstance(event, MembershipChanged) and host.membership.has_ended else None
 
     def judge_losses(self) -> None:
-        """Report the messages that this member lost in its eviction, once the group has decided which it keeps."""
+        """Report the messages lost in this member's eviction, once the group has decided which messages it keeps."""
         host = self._host
         rejoin_state = host.membership.lifecycle.rejoin_state
         has_losses_to_judge = rejoin_state != RejoinState() and not host.holding.preparing
@@ -234,7 +236,8 @@ class TCBDeparture(Departure):
                 self.leaves = True
             if self.leaves:
                 host.storage.record(inputs.Ended())
-                # Also update the state in memory, since a snapshot may still replace the log while the links close.
+                # Also mark the leave in memory, since a snapshot may still replace the journal's log while the links
+                # close.
                 host.membership.lifecycle.mark_as_left()
             if host.is_atomic and not host.storage.commit() and host.failure is None:
                 path = host.storage.recorder.journal.path

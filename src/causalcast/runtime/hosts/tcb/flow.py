@@ -77,7 +77,7 @@ class TCBFlow(DurableFlow):
         self._returned: dict[ProcessId, _Return] = {}
         """The members that are reachable again, but still catch up from the backlog."""
         self._backlog_ceiling = 0.0
-        """A backlog size below which no member that is catching up can be too far behind. It saves a full check."""
+        """A backlog size below which no reconnected member can have fallen too far behind, so that none is checked."""
         self._full_since: float | None = None
         """The time since which the backlog has been at its limit while a member is unreachable, or `None`."""
         self._soon: asyncio.TimerHandle | None = None
@@ -142,10 +142,11 @@ class TCBFlow(DurableFlow):
         protocol = self._host.protocol
         self.park_those_behind()
         for name in sorted(self._reachability.unheard.intersection(protocol.gauges.neighbours)):
-            # A disconnected member with a relay gets the messages that way. Its link would resend them all on
-            # reconnecting.
+            # A disconnected member gets this member's messages through a relay, if it has one. Move them to the
+            # backlog, or the link would resend them all on reconnecting.
             is_relayed = not self._mesh.is_connected(name) and self._reachability.supplier_of(name)
-            # Check the retained messages too, since even a member that sends nothing keeps the others' messages.
+            # Check the size of the retained messages too, since even a member that sends nothing retains other members'
+            # messages.
             if is_relayed or protocol.excess_weight > 0:
                 self._park(name)
         self._parked_at = {name: self._parked_at.get(name, 0.0) for name in protocol.parked}
@@ -215,8 +216,8 @@ class TCBFlow(DurableFlow):
 
     def _may_park(self, name: ProcessId) -> bool:
         mesh = self._mesh
-        # Keep blocking on an initial member that has not started, if no other member is connected and the buffered
-        # messages would be lost when this process ends.
+        # Keep blocking broadcasts on an initial member that has not started, if no other member is connected and the
+        # messages buffered for it would be lost when this process ends.
         alone = self._host.departure.leaves and not any(map(mesh.is_connected, mesh.links))
         is_awaited_founder = (
             alone and not mesh.book.incarnation(name) and not self._host.settings.policy.skips_unreachable
@@ -236,13 +237,14 @@ class TCBFlow(DurableFlow):
     @override
     def has_room(self) -> bool:
         host = self._host
-        # Keep this one expression, because it runs for every send. `obstacle` reports which condition fails.
+        # Keep all conditions in one expression, because they are checked for every send. `obstacle` reports which
+        # condition fails.
         return (
             (not self.full or self.passes_over(self.full))
             and (self.allowance > 0 or self.renew_allowance())
             and not host.admission.pausing
-            # With `apply`, a transaction cannot be refused halfway, so do not begin one while the journal is
-            # unwritable.
+            # With an `apply` callback, a transaction cannot be refused halfway, so do not begin a transaction while the
+            # journal is unwritable.
             and not (host.storage.recorder is not None and host.storage.recorder.obstacle and host.is_atomic)
             # A backlog that is at a bound, or cannot be written, must not grow.
             and not (host.pages.table and (self.is_out_of_room or host.pages.trouble or self.members_falling_behind()))

@@ -80,7 +80,7 @@ class HistoryComparison(NamedTuple):
 
     @property
     def is_forked(self) -> bool:
-        """Whether the two histories differ by more than an eviction explains."""
+        """Whether this member's and the peer's message histories differ by more than an eviction explains."""
         return self.mine.is_forked or self.theirs.is_forked or bool(self.theirs.lacks)
 
 
@@ -91,10 +91,10 @@ class Dispute(NamedTuple):
     seen: float
     """When a comparison of histories last confirmed the divergence."""
     conflict_since: float | None
-    """When a conflict without a winner was first seen. It is `None` if the other member must resync."""
+    """When the histories were first seen to conflict with no winner. It is `None` if the other member must resync."""
     incarnation: int
     since: float
-    """Since when the divergence has been confirmed for this incarnation, at intervals shorter than `SPLIT_BRAIN_S`."""
+    """Since when a peer's history has been found diverged, in checks less than `SPLIT_BRAIN_S` apart."""
 
 
 class ForkDetector:
@@ -121,7 +121,7 @@ class ForkDetector:
         self._poll_soon = poll_soon
         self._offer_line = offer_line
         self._is_searching = False
-        """Whether the last search for missing members and other groups had any address to query."""
+        """Whether the last search for disconnected members and second groups had any address to query."""
         self._decided = decided
         self._seeds = seeds
         self._former_members = former_members
@@ -143,7 +143,7 @@ class ForkDetector:
         self._expected_by: dict[Address, ProcessId] = {}
         """For each address, the unknown member there that has answered that this process is in its group."""
         self._unknown_at: dict[Address, tuple[float, float]] = {}
-        """For each address of a peer that lacks this member's join: since when, and when to tell the peer again."""
+        """For each address of a peer that is unaware of this member's join: since when, and when to tell it again."""
         self._replaced_since: dict[ProcessId, float] = {}
         """For each silent member that blocks an eviction, when a new process with its name was first seen."""
         self._at_seeds: dict[Address, ProcessId] = {}
@@ -199,7 +199,7 @@ class ForkDetector:
         return self._search(most=None)
 
     def outdated(self, peer: ProcessId, reason: str) -> None:
-        """Query `peer`, whose link shows that this member has lost state. Their histories decide who must resync."""
+        """Compare histories with `peer`, whose link shows that this member has lost state, to decide who resyncs."""
         self._outdated[peer] = reason
         self._ask_soon(self._mesh.address_of(peer))
 
@@ -317,7 +317,7 @@ class ForkDetector:
         return list(self._searches.values())
 
     def _former_addresses(self, missing: set[ProcessId]) -> Collection[Address]:
-        """Return the addresses at which a bus looks for an evicted partition, while no seed can reunite the two."""
+        """Return the addresses at which a bus seeks evicted members, while no connected seed can reunite the group."""
         mesh = self._mesh
         self._missed_at.update(dict.fromkeys(filter(None, map(mesh.address_of, sorted(missing)))))
         if self._missed_at:
@@ -402,9 +402,10 @@ class ForkDetector:
                 is_own_group = mesh.book.incarnation(answer.identity) == answer.incarnation
                 would_exclude = answer.excluded or self._discarded_join(answer) is not None
                 if is_own_group and would_exclude and self.split_brain.outnumbers(answer):
-                    # Suspect the peer, so that the comparison finds a conflict, which the smaller partition loses.
+                    # Suspect the peer, so that comparing histories with it finds a conflict, which the smaller
+                    # partition loses.
                     host.perform(Suspected(answer.identity))
-                # Ignore a failed comparison, since the next search repeats it.
+                # Ignore a failed comparison of histories, since the next search for diverged members repeats it.
                 with contextlib.suppress(LinkError):
                     comparison = await self.compare(address, answer) if self._needs_comparison(answer) else None
                     is_conflict = comparison is not None and comparison.verdict is ForkVerdict.CONFLICT
@@ -488,9 +489,9 @@ class ForkDetector:
         if ruling in (ForkVerdict.CONFLICT, ForkVerdict.PREVAIL):
             self._dispute(address, answer, is_conflict=ruling is ForkVerdict.CONFLICT)
         elif (reason := self._reason_to_yield(answer, comparison)) is not None:
-            # Among buses, the smaller partition resyncs once a member of this partition has evicted one of its members.
-            # That never happens if this partition has bootstrapped the group again, and has never reached the other
-            # partition.
+            # Among buses, the smaller partition resyncs once the larger partition has evicted one of the smaller's
+            # members. That never happens if the larger partition has bootstrapped the group again, and has never
+            # reached the smaller partition.
             has_predecessor = answer.holder not in (0, self._mesh.me.incarnation)
             if has_predecessor or not self.split_brain.outnumbers(answer):
                 host.perform(RemovalNoticed(reason, name, (address.host, address.port)))
@@ -544,14 +545,14 @@ class ForkDetector:
             return f"{join[0]} was evicted before the group knew that it had admitted {join[1]}"
         is_trusted = name not in self._former_members() and not host.protocol.is_evicting(name)
         if answer.excluded and is_trusted:
-            # Trust the answer only if it is about this very process. An initial member that no peer has confirmed may
-            # have reused the message numbers of an earlier process with its name.
+            # Trust the peer's report of this member's eviction only if it is about this very process. An initial member
+            # that no peer has confirmed may have reused the message numbers of an earlier process with its name.
             vouched = bool(host.protocol.contact) or not self._mesh.listed
             same = answer.holder == self._mesh.me.incarnation if answer.holder else vouched
             if same:
                 return self._outdated.get(name, "")
-            # Two deployments with identical names in `peers` have one group id, so the answer may be about another
-            # process.
+            # Two deployments with identical names in `peers` have one group id, so the peer's report of an eviction may
+            # be about another process.
             return None if self.split_brain.has_a_name_twice(answer) else f"{name} knows {host.name} as a former member"
         if comparison is None or comparison.verdict is ForkVerdict.AGREE:
             return None if answer.stage == "member" else self._outdated.get(name)
@@ -672,7 +673,7 @@ class ForkDetector:
         return False
 
     async def _pass_on(self, address: Address, request: Resync) -> None:
-        # A member that misses the request keeps its conflict, and goes on reporting it.
+        # Ignore a failure: a member that misses the request to resync goes on reporting its split brain.
         with contextlib.suppress(LinkError, TimeoutError):
             async with asyncio.timeout(HANDSHAKE_S), self._mesh.rpc(address, request) as rpc:
                 await rpc.read(ANSWER)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 async def wait_for_handover(host: MemberCore, forks: ForkDetector, absent: Callable[[], Collection[ProcessId]]) -> None:
-    """Wait until a peer has all messages of `absent` and former members that were consumed here, or no peer is left."""
+    """Wait until no peer is left, or one has all messages consumed here whose senders are `absent` or have left."""
     protocol = host.protocol
     turns = itertools.count()
     while host.membership.is_member and protocol.present():

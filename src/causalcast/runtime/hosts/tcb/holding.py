@@ -47,7 +47,7 @@ class Round(msgspec.Struct, frozen=True):
 
 
 ASKED_AT_ONCE: Final = 128
-"""The most topic names to send in one `Question`."""
+"""The most topic names to send to a peer in one `Question` message."""
 
 _ROUND: Final = msgspec.msgpack.Decoder(Round)
 _CUT: Final[msgspec.msgpack.Decoder[TopicCut | None]] = msgspec.msgpack.Decoder(TopicCut | None)
@@ -72,7 +72,7 @@ class Holding:
         self._mesh = host.mesh
         self._table = table
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """For each topic, the lock that a call of `hold` or `drop` takes."""
+        """For each topic, the lock that serializes the calls of `hold` and `drop`, which start and stop storing it."""
         self._pausing = asyncio.Lock()
         self._waits: list[str] = []
         """Descriptions of what the running calls of `hold` and `drop` wait for, shown in the status."""
@@ -81,10 +81,10 @@ class Holding:
         self._awaited: tuple[object, float] = None, 0.0
         """The dot of the missing payload that blocked delivery at the last tick, and since when it has."""
         self.preparing = 0
-        """How many `prepare` blocks are open, in which the application acquires its topics.
+        """How many `prepare` blocks are open, in which the application starts storing its topics.
 
-        `Lost` events wait while a block is open, because only a holder of a topic can tell which multicasts are void,
-        and resend them.
+        `Lost` events wait while a block is open, because only a member that stores a topic can tell which of the
+        topic's multicasts are void, and resend them.
         """
 
     @property
@@ -131,7 +131,7 @@ class Holding:
         return self.multicast.is_mine(topic, to)
 
     def recover(self) -> None:
-        """After a restart, end any pause of a topic, and roll back each unfinished `hold` and `drop`."""
+        """After a restart, resume any paused topic, and roll back unfinished calls to start or stop storing topics."""
         multicast = self.multicast
         if multicast.paused:
             self._host.perform(HoldingStep("pause", ""))
@@ -201,7 +201,7 @@ class Holding:
         return await self._ask(name) is not None or self._reachability.has_way_from(name)
 
     async def wait_for_holders(self, topic: str) -> None:
-        """Wait briefly until `topic` has a known holder, and until any handover of the topic has ended."""
+        """Wait briefly until some member is known to store `topic`, and the topic is not moving between members."""
         multicast = self.multicast
         multicast.holders.check(topic)
         if not multicast.holders.of(topic):
@@ -212,7 +212,7 @@ class Holding:
     # ------------------------------------------------------------------ the new holder
 
     async def hold(self, topic: str, check: Callable[[], None], *, anew: bool) -> None:
-        """Announce this member as a new holder of `topic`, copy its rows, and wait until `Held` is consumed."""
+        """Announce that this member will store `topic`, copy the topic's rows, and wait until `Held` is consumed."""
         multicast = self.multicast
         holders = self.multicast.holders
         holders.check(topic)
@@ -231,7 +231,7 @@ class Holding:
             await self._settled(topic, check)
 
     async def _settled(self, topic: str, check: Callable[[], None]) -> None:
-        """Wait until the application has consumed the `Held` or `Dropped` event for this member's role in `topic`."""
+        """Wait until the application has consumed the event that says whether this member stores `topic`."""
 
         def is_told() -> bool:
             return (topic in self.multicast.held) == (self.multicast.holders.role(topic) >= HOLDING)
@@ -319,7 +319,7 @@ class Holding:
             raise LinkError("it has gone, or holds the topic no longer")
 
     async def _finish(self, rpc: Rpc, topic: str, check: Callable[[], None]) -> bool:
-        """Pause the topic, fetch its last changes and their version vector, and return whether the copy is complete."""
+        """Pause `topic`, fetch its last changed rows and version vector, and return whether its copy is complete."""
         host = self._host
         multicast = self.multicast
         check()
@@ -401,8 +401,8 @@ class Holding:
         """Return the version vector of the topic's rows once it covers `needed`, or `None` on a timeout."""
         host = self._host
         multicast = self.multicast
-        # Bound the wait, because two members that have paused could wait for each other, and a payload may be slow to
-        # arrive.
+        # Bound the wait, because two members that have each paused a topic could wait for each other, and a multicast's
+        # payload may be slow to arrive.
         await host.until(lambda: multicast.has_taken(needed) or multicast.may_be_stuck, CUT_S)
         self._flush_application()
         return multicast.cut(topic) if multicast.has_taken(needed) else None
@@ -416,7 +416,7 @@ class Holding:
     # ------------------------------------------------------------------ ceasing to hold
 
     def held_alone(self) -> list[str]:
-        """Return the held topics whose rows no other member is known to keep."""
+        """Return the topics that this member stores, and that no other member is known to store."""
         return sorted(topic for topic in self.multicast.held if not self.multicast.holders.heirs(topic))
 
     async def kept_without(self, name: ProcessId, topics: Collection[str]) -> tuple[str, ...]:
@@ -454,7 +454,7 @@ class Holding:
         return None
 
     async def drop(self, topic: str, check: Callable[[], None], *, force: bool) -> None:
-        """Hand `topic` over to another holder unless `force`, drop it, and wait until `Dropped` is consumed."""
+        """Stop storing `topic`, after a handover to another member unless `force`. Wait until `Dropped` is consumed."""
         async with self._turns[topic]:
             await self._settled(topic, check)
             if topic in self.multicast.held:
@@ -484,7 +484,7 @@ class Holding:
             ) from None
 
     async def _hand_over(self, topics: Collection[str], check: Callable[[], None]) -> None:
-        """Wait until another holder of each topic has all of this member's data for it. Raises `LastHolderError`."""
+        """Wait until each topic's data is complete at another member that stores it. Raises `LastHolderError`."""
         holders = self.multicast.holders
 
         def is_done() -> bool:
@@ -495,7 +495,7 @@ class Holding:
                 )
             return all(map(holders.is_handed_over, topics))
 
-        # Raise `LastHolderError` now, before anything has changed.
+        # If no other member stores a topic, raise `LastHolderError` now, before anything has changed.
         is_done()
         try:
             for topic in topics:

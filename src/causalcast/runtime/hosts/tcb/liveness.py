@@ -46,8 +46,8 @@ class TCBLiveness(DurableLiveness):
 
     @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:
-        # Use the protocol's lag, which unlike the link's also counts messages that are in the backlog, are relayed, or
-        # wait for the peer's application.
+        # Use the protocol's count of each peer's lag. Unlike the link's count, it includes messages that are in the
+        # backlog, are relayed, or wait for the peer's application.
         for peer, lag in self._host.protocol.lags().items():
             yield Unacknowledged("own messages", counts[Tag], lag, (peer,))
 

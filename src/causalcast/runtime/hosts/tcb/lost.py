@@ -57,9 +57,9 @@ def with_unconfirmed(
     else:
         mine = comparison.mine
         theirs = comparison.theirs
-        # Decide whose messages may differ between the forked histories. Within one run, only a cloned process sends
-        # different messages under one id. Suspect no other origin of that if this member's own outdated journal, or a
-        # newer run of it, explains the fork.
+        # Decide which senders' messages may differ between this member's and the group's forked histories. Within one
+        # process run, only a cloned process sends different messages under one id. So suspect only this member if its
+        # own outdated journal, or a newer run of this member, explains the fork.
         if not comparison.is_forked:
             uncertain = set()
         elif mine.behind or mine.newer:
@@ -142,7 +142,7 @@ def _is_own_multicast(each: Lost, rejoin_state: RejoinState) -> bool:
 
 
 def narrowed(rejoin_state: RejoinState, protocol: TCBProtocol) -> RejoinState:
-    """Return `rejoin_state` without the messages that the group has, and mark contradicted ones as `REFUTED`."""
+    """Drop from `rejoin_state` the messages that the group has; mark those whose id it reused as `REFUTED`."""
     counts = protocol.counts()
     fates = _fates(rejoin_state, protocol)
     runs = [
@@ -158,7 +158,7 @@ def is_decided(rejoin_state: RejoinState, protocol: TCBProtocol) -> bool:
     """Return whether none of the evicted incarnation's unconfirmed messages can still reach the group."""
     if not rejoin_state.unconfirmed:
         return True
-    # Postpone the verdict on lost messages, because a multicast's payload may be about to be declared lost too.
+    # Postpone deciding which messages are lost, because a multicast's payload may be about to be declared lost too.
     if protocol.multicast.may_be_stuck:
         return False
     return (

@@ -80,7 +80,7 @@ class TCBMembership(DurableMembership):
 
     @property
     def seeds(self) -> list[Address]:
-        """The addresses at which to look for the group: the configured ones, or else the former members' addresses."""
+        """The addresses at which to look for the group: those in the settings, or else those of former members."""
         host = self._host
         given = (*host.settings.peers.values(), *host.join_list.addresses)
         return list(dict.fromkeys(given or (Address(*each) for each in self.lifecycle.rejoin_state.contacts)))
@@ -109,7 +109,7 @@ class TCBMembership(DurableMembership):
     def has_stored_writes(self) -> bool:
         """Whether a member that has always been alone has stored any message or row, which a resync would lose."""
         host = self._host
-        # Rows can also come from an import, without a message.
+        # Check the state's rows too, since an import can add rows without any message.
         return not host.settings.is_stateless and bool(host.protocol.delivered(host.name) or len(State(host.table)))
 
     async def enter(self) -> None:
@@ -171,8 +171,8 @@ class TCBMembership(DurableMembership):
     @override
     def eviction(self) -> EvictedError:
         host = self._host
-        # A member that has lost state and has no journal lists the messages of all origins, since nothing carries the
-        # list to a next incarnation.
+        # A member that has lost state and has no journal lists every sender's unconfirmed messages in the error, since
+        # no journal carries the list to a next incarnation.
         is_last = host.storage.recorder is None and self.lifecycle.outdated
         return EvictedError(
             f"{host.name!r} is out of group {host.group!r}: {self.ending or 'it was evicted'}; close it and open it "
@@ -245,9 +245,9 @@ class TCBMembership(DurableMembership):
         """Tell the protocol that `peer` has shut down permanently, and so will send nothing more."""
         host = self._host
         host.grants.end()
-        # Remember the code with which this member meant to close the link, such as an eviction. If it later sent
-        # `LEAVING` instead, a clone of the evicted peer would take that for this member's graceful shutdown, and evict
-        # it.
+        # Remember the close code, such as an eviction, with which this member meant to end the link. If this member
+        # later sent `LEAVING` instead, a clone of the evicted peer would conclude that this member had shut down, and
+        # evict this member.
         if peer in self.ending_links:
             host.mesh.gone[peer] = self.ending_links[peer][0]
         if not self.has_ended:

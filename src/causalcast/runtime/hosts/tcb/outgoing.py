@@ -60,7 +60,7 @@ class OutgoingSpan:
         """How many more bytes of messages fit into the current batch."""
 
     def follow(self, destinations: Sequence[ProcessId], message: DottedMessage) -> None:
-        """Begin a burst with `message`, which the host has already queued for `destinations`."""
+        """Begin a burst of consecutive sends with `message`, which is already queued for `destinations`."""
         self.last = message
         self._destinations = destinations
 
@@ -85,7 +85,7 @@ class OutgoingSpan:
         return gathered > 0 and all(link.has_room_for_span(gathered + count) for link in self._links)
 
     def extend(self, destinations: Sequence[ProcessId], messages: list[DottedMessage]) -> bool:
-        """Add all `messages`, which continue the current burst, to the batch and return true, or add none."""
+        """Add all `messages` to the outgoing batch and return true, or add none. They must follow its last message."""
         last = self.last
         if last is None or not messages or destinations is not self._destinations:
             return False
@@ -118,7 +118,7 @@ class OutgoingSpan:
         return True
 
     def push(self) -> None:
-        """Queue the batched messages on the links, and end the burst."""
+        """Queue the batched messages on the links, and close the batch."""
         self.last = None
         messages = self._messages
         if not messages:

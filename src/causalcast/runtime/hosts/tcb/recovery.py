@@ -95,7 +95,7 @@ class HostRecovery:
         try:
             tag = multicast.send(payload, topic, entry.to, entry.sealed)
         except CausalcastError:
-            # A multicast that the protocol refused in the original run is refused again in the replay.
+            # A multicast that the protocol refused before the restart is refused again in the journal's replay.
             return None
         if host.storage.undone is not None and multicast.is_mine(topic, entry.to):
             host.storage.undone.append(Delivered(Message(payload, tag, topic)))
@@ -107,7 +107,7 @@ class HostRecovery:
         self._host.protocol.send_state_from(lambda: self._given.take(self._host.name))
 
     def complete(self, past: RecoveredSteps | None) -> RecoveredSteps | None:
-        """Finish a replay by readying protocol and links, and return the trace's steps. Raises `JournalError`."""
+        """Ready the protocol and links after a journal replay; return the steps to trace. Raises `JournalError`."""
         host = self._host
         protocol = host.protocol
         lifecycle = host.membership.lifecycle

@@ -76,7 +76,8 @@ class Rejoin:
             if rejoin_state is not None or self._settings.apply is None:
                 return rejoin_state or self._rejoin_state(None, None)
             processes = {answer.incarnation for answer in answers.values()}
-            # Two polls that find an identical set of processes prove that at some moment none of them was a member.
+            # If two consecutive polls of the seeds find identical starting processes, then at some moment none of those
+            # processes was a member.
             if bootstrap.forced or (self._has_best_state(replies) and processes == before):
                 self._host.perform(Revived())
                 self._host.log(
@@ -128,7 +129,7 @@ class Rejoin:
         return all(answer.state_rank and (answer.state_rank, answer.identity) <= own_rank for answer in with_group)
 
     async def _take_donor(self, members: dict[Address, PeerAnswer]) -> RejoinState | None:
-        """Choose the best of `members` to copy the state from, and return the rejoin state. Else set `conflict`."""
+        """Choose which of `members` to copy the state from, and return the data for the rejoin. Else set `conflict`."""
         host = self._host
         settings = self._settings
 
@@ -170,7 +171,7 @@ class Rejoin:
     def _rejoin_state(
         self, donor: Address | None, comparison: HistoryComparison | None, *, is_other_group: bool = False
     ) -> RejoinState:
-        """Return what the next incarnation needs to rejoin through `donor`, including the discarded messages."""
+        """Return the data with which the next incarnation rejoins through `donor`, including discarded messages."""
         host = self._host
         lifecycle = self._host.membership.lifecycle
         rejoin_state = with_unconfirmed(

@@ -34,7 +34,7 @@ class SeedLines:
         self._mesh = host.mesh
         self._reply = reply
         self._joiners: dict[Address, set[ProcessId]] = {}
-        """The seeds with a reverse connection, each with the joining identity that this member is dialling there."""
+        """For each seed that this member has a reverse connection to, the joining identities that it dials there."""
 
     def offer(self, seed: Address) -> None:
         """Keep a reverse connection open to `seed`, for as long as the seed wants one for its join."""
@@ -61,8 +61,8 @@ class SeedLines:
                     return False
                 rpc.remote_host = seed.host
                 await self._serve(seed, rpc)
-        # Keep offering while the link to the joiner is up, since this member then stops querying that seed, and would
-        # not be asked again.
+        # Keep offering a reverse connection while the link to the joining seed is up, since this member then stops
+        # querying that seed, and would not be asked for one again.
         return is_accepted or any(map(self._mesh.is_connected, self._joiners[seed]))
 
     async def _serve(self, seed: Address, rpc: Rpc) -> None:

@@ -41,7 +41,7 @@ class HostSnapshots:
         """For each peer, the last handshake that this run has recorded in the journal since the last snapshot."""
 
     def tick(self) -> None:
-        """Ask for a snapshot if one would free memory or disk now, and store the inputs so far."""
+        """Request a snapshot if one would free memory or disk space now, and commit the journal."""
         host = self._host
         if (recorder := host.storage.recorder) is None:
             return
@@ -115,7 +115,7 @@ class HostSnapshots:
         host = self._host
         mesh = host.mesh
         fragments = {peer: link.fragments for peer, link in mesh.links.items() if link.fragments}
-        # A peer may have no link in this snapshot, so record the next handshake with each peer again.
+        # A peer may have no link in this snapshot, so journal the next handshake with each peer again.
         self._journaled_peers.clear()
         lifecycle = replace(host.membership.lifecycle, busy=host.protocol.delays_joiners)
         return DynamicHostState(mesh.book.all(), fragments, mesh.gone, ending_links, lifecycle, host.pages.snapshot())

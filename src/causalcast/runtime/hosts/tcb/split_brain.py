@@ -63,11 +63,11 @@ _ANOTHER_BUS: Final = (
 
 
 class _SeedHolder(NamedTuple):
-    """The member of a second group that has last answered at a seed."""
+    """In a split brain, the other group's member that has last answered at a seed's address."""
 
     group_id: str
     start: tuple[str, ...]
-    """What identifies that member if it restarts at its address: its `join` list, or its name. See `start_of`."""
+    """What identifies the member at a seed's address across restarts: its `join` list, or its name. See `start_of`."""
 
 
 def _claimant(standing: GroupStanding) -> Claimant:
@@ -117,9 +117,9 @@ class SplitBrainResolver:
         """When any member last told this group to query a member of a second group."""
         self._calling: asyncio.Task[None] | None = None
         self._beaten: dict[Address, float] = {}
-        """The seeds whose second group loses the split brain, and when each was last seen.
+        """The seeds that run a second group which loses the split brain, and when each was last seen.
 
-        These seeds are called often, so that their next start joins this group instead of bootstrapping again.
+        Such a seed is queried often, so that after its restart it joins this group instead of bootstrapping again.
         """
 
     @property
@@ -150,15 +150,15 @@ class SplitBrainResolver:
             may_give_way = not self._host.membership.has_stored_writes
             heard = 0
         else:
-            # A bus may lose a split brain even without a `join` list, because it finds the winning group again without
-            # one.
+            # A bus may lose a split brain even without a `join` list, because it needs no such list to find the winning
+            # group again.
             incarnations = (mesh.me.incarnation, *map(mesh.book.incarnation, others))
             may_give_way = bool(bus_rank) or all(map(is_replaceable, incarnations))
             heard = 1 + sum(map(mesh.is_connected, others))
         return GroupStanding(mesh.me.roster, may_give_way, heard, self._join_list, bus_rank=bus_rank)
 
     def standing_for(self, seed: Address) -> GroupStanding:
-        """Return this group's summary for `seed`, naming the group at that address if it is of this deployment."""
+        """Return this group's summary for `seed`, naming the group at `seed` if that belongs to this deployment."""
         standing = self.standing()
         holder = self._seed_holders.get(seed)
         if holder is None or holder.group_id not in self._related:
@@ -200,7 +200,7 @@ class SplitBrainResolver:
             self._calling = self._mesh.spawn(self._call_seeds())
 
     def _must_call(self) -> bool:
-        """Return whether this member must query the seeds: no member is at a seed, and no connected name is smaller."""
+        """Return whether this member must query the seeds: no reachable member is a seed or has a smaller name."""
         host = self._host
         if not self._join_list or any(name < host.name and link.connected for name, link in self._mesh.links.items()):
             return False
@@ -256,7 +256,7 @@ class SplitBrainResolver:
         self._at_seeds.none_at(address)
 
     def told_of(self, address: Address, group_id: str) -> None:
-        """Record that a peer has lost a split brain to the group at `address`, and is telling all members."""
+        """Record a peer's announcement that it has lost a split brain to the group at `address`."""
         self._peers_told_at = time.monotonic()
         _remember(self._callers, address)
         if group_id:
@@ -288,12 +288,12 @@ class SplitBrainResolver:
             _remember(self._beaten, address)
             if self._has_outstayed(answer, own) and await self.join_loser(address, answer):
                 return
-        # Move only to a group with a compatible kind of state. Another would refuse this member, which would then
-        # bootstrap a group once more.
+        # Move to the other group only if its kind of state is compatible. Otherwise that group would refuse this
+        # member, which would then bootstrap a group once more.
         if loses_split_brain(own, other) and (answer.state == host.settings.takes or host.settings.send_only):
             why = "it has bootstrapped a second group" if own.is_lone_founder else _NOTHING_TO_LOSE
-            # If this member bootstrapped its group alone, force the move as an operator's `resync` would, so that its
-            # next start with its journal copies the other group's state.
+            # If this member bootstrapped its group alone, force its move to the winning group as an operator's `resync`
+            # would, so that its next start copies that group's state despite its journal.
             await self._yield_to(address, answer, why, forced=own.is_lone_founder)
 
     async def join_loser(self, address: Address, answer: PeerAnswer) -> bool:
@@ -310,7 +310,8 @@ class SplitBrainResolver:
     def _has_outstayed(self, answer: PeerAnswer, own: Claimant) -> bool:
         """Record that a seed's group has lost a split brain, and return whether it is `SPLIT_BRAIN_S` overdue."""
         assert answer.standing is not None
-        # Another deployment at a seed's address has no reason to rejoin, so its staying there proves nothing.
+        # A process of another deployment at a seed's address has no reason to join this group, so its failure to join
+        # proves nothing.
         shares_list = not set(self._join_list).isdisjoint(answer.standing.join_list)
         is_own_seed = shares_list or (not answer.standing.join_list and self._knows_name_of(answer.identity))
         if own.must_stay or not (is_own_seed and self._host.liveness.needs_no_majority):
@@ -323,13 +324,13 @@ class SplitBrainResolver:
         return now - since >= SPLIT_BRAIN_S
 
     def outnumbers(self, answer: PeerAnswer) -> bool:
-        """Return whether both partitions are buses, and this one is larger than that of the answering member."""
+        """Return whether both partitions consist of buses, and this member's is larger than the answering member's."""
         own = self.standing()
         other = answer.standing
         return other is not None and bool(own.bus_rank and other.bus_rank) and own.heard > other.heard
 
     def _found_at_seed(self, seed: Address, holder: _SeedHolder) -> None:
-        """Record which group answers at `seed`. A new group there restarts the delay and ends the frequent calls."""
+        """Record which group answers at `seed`. For a new group, reset the seed's timers and stop frequent queries."""
         earlier = self._seed_holders.pop(seed, holder)
         if earlier.group_id != holder.group_id:
             self._at_seeds.none_at(seed)
@@ -382,7 +383,7 @@ class SplitBrainResolver:
             self._twin_met_at = time.monotonic()
 
     async def _yield_to(self, address: Address, other: PeerAnswer, why: str, *, forced: bool = False) -> None:
-        """End this member after a lost split brain, and tell its peers to check too, so it does not rejoin them."""
+        """End this member after it loses a split brain. Have its peers query the winner, lest it rejoin them."""
         host = self._host
         mesh = self._mesh
         if self.has_a_name_twice(other):
@@ -400,7 +401,7 @@ class SplitBrainResolver:
             host.perform(RemovalNoticed(ending, other.identity, (address.host, address.port), forced))
 
     async def _tell(self, peer: Address, request: ProbeOtherGroup) -> None:
-        # A peer that misses the request finds the other group later, at a seed.
+        # Ignore a failure: a peer that is not told of the winning group finds that group later, at a seed.
         with contextlib.suppress(LinkError, TimeoutError):
             async with asyncio.timeout(ASK_S), self._mesh.rpc(peer, request) as rpc:
                 await rpc.read(ANSWER)

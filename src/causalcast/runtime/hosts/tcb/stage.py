@@ -13,12 +13,12 @@ from causalcast.runtime.journal.lifecycle import WAS_EVICTED, Lifecycle
 
 
 class MemberStage(Enum):
-    """`JOINING`, `MEMBER` and `LEAVING` follow each other. From each of them a member can reach any of the `ENDS`."""
+    """A member's stage: `JOINING`, `MEMBER`, then `LEAVING`. Each of the three can lead to a final stage in `ENDS`."""
 
     JOINING = auto()
     """The process is looking for its group, copying the state, or waiting to be admitted."""
     MEMBER = auto()
-    """The member sends, votes, admits joiners and relays, which it does in no other stage."""
+    """The only stage in which a member sends messages, votes on evictions, admits joiners and relays messages."""
     LEAVING = auto()
     """The member has sent its last message, and waits until the others have confirmed its leave."""
     LEFT = auto()
@@ -34,7 +34,7 @@ ENDS: Final = (MemberStage.LEFT, MemberStage.EVICTED, MemberStage.STOPPED)
 
 
 def stage_of(lifecycle: Lifecycle, protocol: TCBProtocol, *, is_stopped: bool) -> MemberStage:
-    """Return the stage that follows from the journal's record and the protocol's state, unless the host has stopped."""
+    """Return a member's lifecycle stage, from its journal's record, its protocol's state and `is_stopped`."""
     if is_stopped:
         return MemberStage.STOPPED
     if lifecycle.ended_as == WAS_EVICTED:

@@ -46,7 +46,7 @@ class Gossip:
 
     def review_soon(self) -> None:
         """Have the gossip reviewed in the next iteration of the event loop."""
-        # Defer the review, since gossip arrives in the middle of an input, and acting on it is another input.
+        # Defer acting on gossip, since it arrives in the middle of a protocol input, and acting on it is another input.
         if not self._is_review_due:
             self._is_review_due = True
             self._host.loop.call_soon(self._review)

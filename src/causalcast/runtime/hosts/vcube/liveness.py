@@ -69,8 +69,8 @@ class VCubeLiveness(FixedLiveness):
     @override
     def watched(self) -> Collection[ProcessId]:
         host = self._host
-        # A suspected peer may answer on a connection that ends at once. Keep watching it, so that the application is
-        # still told that it is back.
+        # A suspected peer may answer on a connection that ends at once. Keep watching the peer, so that the application
+        # is still told of the peer's return.
         announced = self.peers.announced.intersection(host.membership.identities(host.links))
         return announced.union(host.membership.identities(super().watched))
 
@@ -121,5 +121,6 @@ class VCubeLiveness(FixedLiveness):
 
     @override
     def knows_who_is_there(self) -> bool:
-        # An ended link can reopen, so it is harmless if this member is in the minority partition.
+        # A link to an evicted peer can reopen, so an eviction does no harm even if this member is in the minority
+        # partition.
         return True

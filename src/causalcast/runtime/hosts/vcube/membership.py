@@ -48,7 +48,7 @@ class VCubeMembership(FixedMembership):
     def __init__(self, host: VCubeHost) -> None:
         super().__init__(host)
         self.claim: Claim | None = None
-        """The pending claim to this member's name, until the process knows whether it is the name's first holder."""
+        """This process's pending claim to its name, until it knows whether an earlier process has used the name."""
         self.is_running = False
         """Whether the host has started, and has not begun to close."""
 
@@ -64,8 +64,8 @@ class VCubeMembership(FixedMembership):
         links = host.links.values()
         has_met_nobody = host.pubsub.founders in (b"", host.succession.own_entry.encode())
         if host.pubsub.table.is_blank and has_met_nobody and not any(link.incarnation for link in links):
-            # Store an empty table of initial members, since this process may turn out to replace an earlier member of
-            # its name.
+            # Store an empty table of initial members, since this process may turn out to be the successor of an earlier
+            # process with the same name.
             host.succession.store_founders()
             self.claim = Claim()
         host.succession.close_names()
@@ -85,14 +85,15 @@ class VCubeMembership(FixedMembership):
             if host.settings.policy.skips_unreachable:
                 await self._join_without(claim.absent)
             if claim.is_answered:
-                # The answer to a claim has no hello, so it does not show whether the member's release is too old.
+                # A member's answer to this process's claim to its name has no hello, so wait for a hello to learn
+                # whether the member's release is too old.
                 await self.first_hello()
         if not await host.until(lambda: self.is_evicted or not host.pubsub.is_joining, SUBSCRIBE_S):
             raise JoinError(f"{host.name} has waited {SUBSCRIBE_S:g} s for {host.subscribing()}: start it again")
         host.liveness.announce_suspicions()
 
     async def _claim_name(self, claim: Claim) -> None:
-        """Claim this member's name, as its first holder or as a successor with a new epoch. Raises `JoinError`."""
+        """Claim this member's name, with a new epoch if an earlier process has used it. Raises `JoinError`."""
         host = self._host
         deadline = host.loop.time() + JOIN_S
         while claim.objection() and not self.is_evicted:
@@ -113,7 +114,8 @@ class VCubeMembership(FixedMembership):
         if claim.is_name_used:
             host.liveness.detector.reset_silence()
             host.perform(EpochBegan(claim.new_epoch(time.time(), secrets.randbits(SUFFIX_BITS))))
-            # A peer must know the epoch before it can dial.
+            # Announce this process's new epoch (incarnation number) by probes, since a peer must know it before it can
+            # dial.
             for peer in host.links:
                 host.mesh.probe(peer)
         else:
@@ -243,7 +245,7 @@ class VCubeMembership(FixedMembership):
             self._note_fate(peer, fate)
 
     def reopen(self, peer: ProcessId, epoch: int, incarnation: int, expects: int) -> None:
-        """Act on the input `Reopened`: give the link to a peer that has returned, or to its successor."""
+        """Apply the journal input `Reopened`: give the link of `peer` to its returning process, or to a successor."""
         host = self._host
         link = host.mesh.link(peer)
         is_successor = epoch != link.epoch
@@ -258,7 +260,8 @@ class VCubeMembership(FixedMembership):
         if was_used or cast("StackProcess", host.process).rules < (0, 7):
             host.send((peer,), FramesLost())
         host.pubsub.repairer.lapsed(slot, epoch=epoch, is_replaced=is_successor)
-        # Mark the name as used only now, so that the first process to use a name triggers no repair of lost frames.
+        # Mark the peer's name as used only now, so that the first process to use a name triggers no repair of lost
+        # frames.
         host.succession.set_spares(host.pubsub.spares.members & ~(1 << slot))
 
     def stop(self) -> None:

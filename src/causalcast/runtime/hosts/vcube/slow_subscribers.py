@@ -43,7 +43,7 @@ class SlowSubscribers:
         for topic, queued, children in _queues(pubsub):
             mark = self._marks.get(topic)
             marks[topic] = mark if mark is not None and mark[0] in queued else (queued[-1], now)
-            # Probe only if the publication has been unacknowledged for `SUSPECT_S`.
+            # Probe the subscribers only if a publication has been unacknowledged for `SUSPECT_S`.
             if now - marks[topic][1] >= SUSPECT_S:
                 for child in children:
                     self._examine(child, pubsub.inventory.behind(child, topic), mesh, now)

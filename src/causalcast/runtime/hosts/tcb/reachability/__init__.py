@@ -118,7 +118,7 @@ class Reachability:
             if name in protocol.parked:
                 # The messages that this member lacks are in the backlog, and not yet in its link.
                 sent.pop(name, None)
-            # Calling `health` also sends the probe that makes the member respond.
+            # Calling `health` also sends a probe, which makes the peer respond.
             if name in protocol.parked or mesh.health(name).is_silent:
                 return False
             link = mesh.links[name]

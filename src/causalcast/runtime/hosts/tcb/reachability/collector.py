@@ -65,7 +65,7 @@ class Collector:
         self._loop = asyncio.get_running_loop()
         self._subscribers: dict[Rpc, None] = {}
         self._cursor: RelayCursor | None = None
-        """The position up to which acknowledgements were relayed to all subscribers, or `None` without subscribers."""
+        """The log position up to which acknowledgements were relayed to all subscribed members; `None` if none."""
         self._next_part: asyncio.TimerHandle | None = None
         self._next_part_at = 0.0
         self._is_gathering = False
@@ -112,7 +112,8 @@ class Collector:
         if not self._is_gathering and (self._gathered > members or not self._defers()):
             self._is_gathering = True
             gathering_s = gathering_ns(members) / 1e9 * self._host.settings.phantom_slowdown(members)
-            # Never postpone the next report to the subscribers, since it also serves as the members' heartbeat.
+            # Never postpone the next relay of acknowledgements to the other members, since it also carries everyone's
+            # heartbeat.
             self._send_in(min(gathering_s, self._next_part_at - self._loop.time()))
 
     def _send_in(self, seconds: float) -> None:
@@ -124,7 +125,7 @@ class Collector:
     def _send(self) -> None:
         assert self._cursor is not None
         if not self._is_gathering:
-            # Send this member's own heartbeats now, since the subscribers wake up for the report anyway.
+            # Send this member's own heartbeats now, since the relayed heartbeats wake the other members anyway.
             self._mesh.share_tick()
         self._is_gathering = False
         self._gathered = 0
@@ -132,16 +133,15 @@ class Collector:
         part = self._part(self._cursor)
         for rpc in list(self._subscribers):
             if self._may_serve(rpc):
-                # Send the report only after the disk sync, since it may contain this member's own acknowledgement
-                # (phantom).
+                # Relay the acknowledgements only after the journal's disk sync, since they may include this member's
+                # own.
                 rpc.send(part)
             else:
                 self._mesh.end_rpc(rpc)
 
     def _part(self, cursor: RelayCursor) -> RelayPart:
         host = self._host
-        # Omit the members that send no acknowledgements (phantoms) to this member, since it has nothing of theirs to
-        # relay.
+        # Omit the members that send this member no acknowledgements, since there is nothing of theirs to relay.
         sparing = host.protocol.sparing
         heard = self._last_heard.for_subscribers(name for name in host.protocol.present() if name not in sparing)
         return RelayPart(self._next_relayed(cursor), {host.name: 0.0, **heard}, self._loop.time())
@@ -172,7 +172,7 @@ class Subscription:
         self._mesh = host.mesh
         self._loop = asyncio.get_running_loop()
         self._collector: ProcessId = ""
-        """The member that relays all heartbeats and acknowledgements. It is this member if its name is the smallest."""
+        """The member that relays all heartbeats and acknowledgements: this member, if it has the smallest name."""
         self._following: asyncio.Task[None] | None = None
         self._last_part = -ABSENT_S
         self._sent: dict[ProcessId, int] = {}
@@ -182,7 +182,7 @@ class Subscription:
 
     @property
     def covers_all(self) -> bool:
-        """Whether relayed heartbeats replace those of all links, or this member relays them and has all links up."""
+        """Whether relayed heartbeats replace those of all links, or this member is the relay and has all links up."""
         if self._collector == self._host.name:
             return all(link.connected for link in self._mesh.links.values())
         return len(self._sent) == len(self._mesh.links) > 0
@@ -229,8 +229,8 @@ class Subscription:
         try:
             await self._take_parts(collector)
         except TimeoutError:
-            # Pause before trying another collector: the cause may be this member's own link, or an overloaded group,
-            # and trying each member would add load.
+            # Pause before asking another member to relay the heartbeats: the timeout may be due to this member's own
+            # link or to an overloaded group, and trying each member would add load.
             self._paused_until = self._loop.time() + SILENCE_S
             self._failed_at[collector] = self._loop.time()
             self._rest_only({})

@@ -94,7 +94,7 @@ class FailureDetector:
         """For each silent member that a majority could evict now, the seconds of silence that count against it."""
         self._step = min(self._suspect_after_s / 2, host.settings.evict_after or SILENCE_S) / DETECTIONS
         self._pause = self._step
-        """The longest time from the last poll to the next. It exceeds `_step` only while nothing needs attention."""
+        """The longest time until the failure detector's next poll. It exceeds `_step` only while all peers are well."""
 
     def start(self) -> None:
         """Start polling the members' silence periodically."""
@@ -169,12 +169,12 @@ class FailureDetector:
             return 0.0
         if self._subscription.covers_all:
             return min(CALM_S, self._suspect_after_s - longest_silence)
-        # Keep polling often in a large group, which is about to have a collector, and with short eviction timeouts,
-        # where this member must notice when it was stopped itself.
+        # Keep polling often in a large group, where one member is about to start relaying all heartbeats. Also do so
+        # with short eviction timeouts, where this member must notice when it was suspended itself.
         if self.unheard or len(self._mesh.links) + 1 >= COLLECTED_MEMBERS or not is_patient(self._settings):
             return 0.0
-        # Poll again when the longest silence could reach `ABSENT_S`. In the worst case, frequent polls would notice
-        # missed heartbeats no sooner.
+        # Poll again when the longest silence of a peer could reach `ABSENT_S`. In the worst case, more frequent polls
+        # would notice missed heartbeats no sooner.
         return ABSENT_S + self._step - longest_silence
 
     def _announce(self, present: list[ProcessId]) -> None:
@@ -221,8 +221,8 @@ class FailureDetector:
                 host.perform(Suspected(name))
         own_name = member_name(host.name)
         for name in [name for name in present if own_name in name]:
-            # Evict other members with this member's name. A clone and its original may join at once, and a returning
-            # contact may bring a join that was abandoned.
+            # Evict other members that have this member's name. A clone and its original may join at once, and a member
+            # that reconnects may announce an abandoned join of an earlier process with this name.
             has_same_name = member_name(name) == own_name and host.protocol.listens_to(name)
             # Of two connected members with one name, only the smaller identity evicts, so that they do not evict each
             # other.
@@ -243,13 +243,13 @@ class FailureDetector:
         is_stalled = len(protocol.present()) - len(protocol.active_members()) >= BUS_OPEN_EVICTIONS
         is_full = is_stalled or len(protocol.gone) >= BUS_FORMER_MEMBERS or self._is_out_of_room()
         grace_s = self._settings.grace_period
-        # While too many evictions are pending, use the shorter timeout `ABSENT_S`. They complete only if the last dead
-        # member is evicted before the next one dies.
+        # While too many evictions are pending, use the shorter timeout `ABSENT_S`. The evictions complete only if the
+        # last dead member is evicted before another member dies.
         absent = [name for name in self.unheard if is_stalled and self._silence.get(name, 0.0) > ABSENT_S]
         silence = {name: self._silence[name] + self._inherited.get(name, 0.0) for name in {*self.silent, *absent}}
         # Restart the wait before evictions whenever a member reconnects, since it may have been connected to the silent
-        # members until now. It would adopt their eviction, and carry it to a majority in which it still counts as a
-        # member.
+        # members until now. The reconnected member would adopt their eviction, and spread that eviction to a majority
+        # partition that still counts it as a member.
         waited = {name: min(seconds, self._looked - self._returned_at) for name, seconds in silence.items()}
         expected = {name for name in silence if is_expected_back(self._mesh.book.incarnation(name))}
         for name in members_to_evict(waited, expected, is_full=is_full, grace_s=grace_s):

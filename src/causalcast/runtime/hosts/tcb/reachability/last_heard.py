@@ -52,7 +52,7 @@ class LastHeard:
                 if now - heard >= ABSENT_S:
                     unheard.add(name)
                 # Relayed heartbeats also renew `heard`, but only approximately. Use the time of the link's last bytes
-                # instead, since the relayed time below is more exact.
+                # instead, since `_by_collector` has the more exact time of the relayed heartbeats.
                 if name in self._by_collector and connection.reading:
                     heard = connection.spoke
             silence[name] = now - max(heard, self._by_relay.get(name, 0.0), self._by_collector.get(name, 0.0))
@@ -115,7 +115,7 @@ class LastHeard:
             self._by_collector[name] = now - seconds if seconds > 0 else now
 
     def forget_collected(self, *, resting: Collection[ProcessId]) -> None:
-        """Forget the relayed heartbeat times of peers not in `resting`, once their links are down or more recent."""
+        """Forget the relayed heartbeat times of peers not in `resting` whose links are down or were heard later."""
         for name in self._by_collector.keys() - resting:
             connection = self._mesh.connection(name)
             if connection is None or connection.spoke >= self._by_collector[name]:

@@ -92,7 +92,7 @@ class _Route:
     def __init__(self, origin: ProcessId) -> None:
         self.origin = origin
         self.was_down = False
-        """Whether the origin's link has been silent while this relay ran."""
+        """Whether the direct link to the sender of the relayed messages has been silent during this relay."""
         self.supplier: ProcessId = ""
         """The member that currently relays the origin and reports it reachable, or empty if none does."""
         self.asked: dict[ProcessId, Connection[MemberLink]] = {}
@@ -135,7 +135,7 @@ class Relays:
         """For each sender, the counter of its missing message that received messages depend on, and since when."""
         self._resting_until: dict[ProcessId, float] = {}
         self._askers: dict[ProcessId, set[ProcessId]] = {}
-        """For each origin that this member could not relay, the members that wait to be told when it can."""
+        """For each sender whose messages this member could not relay, the members that wait to be told when it can."""
         self._mesh.on_hears = self._supplier_hears
 
     @property
@@ -186,8 +186,8 @@ class Relays:
             if name in self._routes or name in self._mesh.barred or self._mesh.refusal(name):
                 continue
             if name in self._down:
-                # One poll is not enough to count a link as down, and a link that has never been up gets the time of a
-                # handshake.
+                # One poll is not enough to count a link as down, and a link that has never been up first gets
+                # `HANDSHAKE_S` to connect.
                 is_needed = now - self._down[name] > (0 if self._last_heard.was_ever_heard(name) else HANDSHAKE_S)
             else:
                 is_needed = self._is_far_behind(name, late_s.get(name, 0.0))
@@ -278,15 +278,15 @@ class Relays:
         before = mesh.health(origin)
         relayed_before = route.received
         if route.was_down and not self._is_much_nearer(route.supplier, origin):
-            # End the relay: the link is back, perhaps with a backlog, which a relay over a shared network path would
-            # only slow down.
+            # End the relay: the direct link to the sender is back, perhaps with a backlog, which a relay over a shared
+            # network path would only slow down.
             self._resting_until[origin] = self._loop.time() + RELAY_REST_S
             return False
         with suppress(TimeoutError):
             async with asyncio.timeout(2 * before.patience_s):
                 await mesh.drained(origin, with_replies=False)
-                # An origin that has begun to buffer this member's messages in its backlog sends nothing until it is
-                # asked.
+                # A sender that has begun to keep its messages for this member in a backlog sends nothing until this
+                # member asks for them.
                 await poll_until(lambda: not self._host.protocol.fetches_from(origin), every_s=SLOW_POLL_S)
             return mesh.health(origin).is_silent
         is_much_faster = route.received - relayed_before > 2 * (
@@ -313,7 +313,8 @@ class Relays:
                 backoff.reset()
             supplier = suppliers[turn % len(suppliers)]
             connection = self._mesh.connection(supplier)
-            # Record the request before sending it, because a `HEARS` frame may overtake the answer.
+            # Record the relay request before sending it, because the peer's notice that it can relay (a `HEARS` frame)
+            # may overtake its refusal.
             if connection is not None:
                 route.asked[supplier] = connection
             try:
@@ -397,7 +398,7 @@ class Relays:
     # ------------------------------------------------------------------ the supplier
 
     def _tell_askers(self, others: list[ProcessId]) -> None:
-        """Notify the members whose relay request failed, once the requested origin among `others` is reachable."""
+        """Notify the members whose request to relay a sender in `others` failed, once that sender is reachable."""
         for origin in list(self._askers):
             askers = self._askers[origin]
             if origin in others and self._last_heard.is_heard(origin):

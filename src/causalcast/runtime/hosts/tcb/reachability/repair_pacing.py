@@ -50,8 +50,8 @@ class RepairPacing:
         await self._arrivals_of_awaited()
         while not await self._drain_a_supplier():
             await poll_until(self._may_have_a_supplier, every_s=SLOW_POLL_S)
-            # Wait for the queued data once more: the reconnected link has its own backlog, and a relay over that link
-            # may bring the missing messages.
+            # Wait once more for the data queued on the links: a link that has just reconnected has its own backlog, and
+            # a relay over that link may bring the missing messages.
             await self._drain_a_supplier()
             await self._arrivals_of_awaited()
         self._waiting = None
@@ -61,15 +61,15 @@ class RepairPacing:
         """Wait until the link of a member that the repair could ask is drained. Return false if all are silent."""
         suppliers = self._host.protocol.askable()
         for name in suppliers:
-            # Poll quickly, since every repair waits here, mostly for one round trip, and slow polling would dominate
-            # the wait.
+            # Poll quickly, since every request for missing messages waits here, mostly for one round trip, and slow
+            # polling would dominate the wait.
             await self._host.mesh.drained(name, with_replies=False, every_s=POLL_S)
             if not self._is_silent(name):
                 return True
         return not suppliers
 
     def _may_have_a_supplier(self) -> bool:
-        """Return whether a member that the repair could ask is not silent, or nobody is left to ask."""
+        """Return whether some member that could resend missing messages is not silent, or there is no such member."""
         suppliers = self._host.protocol.askable()
         return not (suppliers and all(map(self._is_silent, suppliers)))
 
