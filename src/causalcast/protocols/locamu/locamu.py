@@ -1,14 +1,14 @@
-"""LoCaMu's dissemination: reliable causal multicast by nodes that know only the nodes near them.
+"""LoCaMu's dissemination: reliable causal multicast by nodes that know only their neighbours.
 
 Source: Santos 2019, section III, with one departure: a message keeps its identifier, and a node forgets a sender once
-no near node keeps a message of it. Safe paths and the dependency matrix are then not needed; `renaming` has them.
+no neighbour keeps a message of it. Safe paths and the dependency matrix are then not needed; `renaming` has them.
 
 Theory of operation. A *row* is the stream of one origin's messages in one topic. A node *takes* (accepts) a message
-when it first has it, and *keeps* it while a near node may lack it. It *serves* a near node by sending it all kept
+when it first has it, and *keeps* it while a neighbour may lack it. It *serves* a neighbour by sending it all kept
 messages that it may lack, in the order taken. So whoever hands over a message has handed over its causes before, on the
-same FIFO link, and order needs no metadata. A node serves the near nodes with no live node in between at once, and the
+same FIFO link, and order needs no metadata. A node serves the neighbours with no live node in between at once, and the
 others if they still lack a message after two timers. At each timer it reports its rows (`Heard`), drops the messages
-that no near node lacks, and forgets the rows that no near node keeps a message of, for then no duplicate can come.
+that no neighbour lacks, and forgets the rows that no neighbour keeps a message of, for then no duplicate can come.
 
 Four rules of ours keep a backlog from harming anybody. They apply in a lean tree, see `neighbourhood`.
 
@@ -29,8 +29,8 @@ Four rules of ours keep a backlog from harming anybody. They apply in a lean tre
 | activeConnections; sent | `_direct`; `TreeLog.kept` |
 | garbage collection, which is not printed | `timer`, `report`; `collect_by_volume` |
 
-Cost: origin, topic and number on each message. Taking a message costs O(near nodes that carry its row), and so does
-taking a whole run of them, see `runs`. A timer costs that for each active row, and O(near nodes) once.
+Cost: origin, topic and number on each message. Taking a message costs O(neighbours that carry its row), and so does
+taking a whole run of them, see `runs`. A timer costs that for each active row, and O(neighbours) once.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ RELAY_TIMERS: Final = 60
 BYTES_PER_COPY: Final = 256
 """The approximate memory that a buffered message takes in addition to its payload."""
 CACHED_LABELS: Final = 4096
-"""The most labels for which a node caches the list of near nodes that receive them."""
+"""The most labels (routing keys of broadcasts) for which a node caches the list of receiving neighbours."""
 UNKNOWN: Final = (0, False)
 EVERYTHING: Final = 2**62
 """A position beyond the end of every message log, which marks a link that has been sent all messages.
@@ -82,7 +82,7 @@ _PAYLOAD: Final = attrgetter("payload")
 
 
 class NearLink(msgspec.Struct, array_like=True):
-    """The state of the exchange with one near node.
+    """The state of the exchange with one neighbour.
 
     Each message stream (row) is given as its highest accepted number, and whether any of its messages is kept.
     """
@@ -92,17 +92,17 @@ class NearLink(msgspec.Struct, array_like=True):
     shown: dict[Row, tuple[int, bool]] | None = None
     """This node's progress in each message stream, as last told to the peer; `None` before the first report to it."""
     served: int = 0
-    """The near node has, or was sent, every message before this position of the log.
+    """The neighbour has, or was sent, every message before this position of the log.
 
     The value may be `EVERYTHING` while each new message is sent to the node immediately.
     """
     deferral: int = 0
-    """For how many more report intervals this node leaves it to a closer node to send the peer its backlog."""
+    """For how many more progress report intervals this node waits for a closer node to send the peer its backlog."""
     vouched: dict[Row, int] | None = None
-    """By message stream, the sequence number that all of the peer's neighbours have reached; `None` until asked for."""
+    """By message stream, the sequence number that all of the peer's neighbours have; `None` until they are reported."""
     wants_vouched: bool = False
     is_stale: bool = False
-    """Whether the peer may still buffer messages that this node dropped before the two had ever met.
+    """Whether the peer may still buffer messages that this node dropped before it first connected to the peer.
 
     This node dropped them because a common ancestor had acknowledged them on the peer's behalf.
     """
@@ -118,11 +118,11 @@ class TreeLog(msgspec.Struct, array_like=True):
     links: dict[str, NearLink] = {}
     seen: dict[Row, int] = {}
     kept: dict[int, Copy | PathCopy | Shed] = {}
-    """The messages that a near node may still lack, by their position in this node's order of acceptance."""
+    """The messages that a neighbour may still lack, by their position in this node's order of acceptance."""
     positions: dict[Row, list[int]] = {}
     end: int = 0
     ages: tuple[int, int] = (0, 0)
-    """The length of the log (`end`) at the last report timer and at the timer before it."""
+    """The length of the message log (`end`) at each of the last two periodic progress reports, the later first."""
     own_bytes: int = 0
     foreign_bytes: int = 0
     timing: bool = False
@@ -134,7 +134,7 @@ class TreeLog(msgspec.Struct, array_like=True):
     old_peers: list[str] = []
     """The nodes that may run release 0.5.0 or earlier. Ancestors-only messages (`UP`) are held until they upgrade."""
     interests: dict[str, str] = {}
-    """By near or joining node, the prefix of the broadcast labels that it wants to receive. See `labels`."""
+    """By neighbour or joiner, the prefix by which it filters labels (routing keys of broadcasts). See `labels`."""
 
 
 class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
@@ -142,14 +142,14 @@ class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
 
     Each node comes with its link, and with whether its reports are unreliable for the topic.
 
-    The cache saves repeating the decisions for each message of a burst. Any change of the near nodes or of a route must
+    The cache saves repeating the decisions for each message of a burst. Any change of the neighbours or of a route must
     clear it, and so does each timer, which bounds its size. It is derived state, so it pickles as empty.
     """
 
     holders: dict[str, list[str]] | None = None
-    """The near nodes by tree path. A path has two if a replacement is announced before its predecessor is gone."""
+    """The neighbours by tree path. A path has two if a replacement is announced before its predecessor is gone."""
     unannounced: list[str] | None = None
-    """In a routed tree, the near nodes that have not yet announced their topics, and so may carry any."""
+    """With routing by subscription, the neighbours that have not yet listed their topics, and so may receive any."""
 
     @override
     def clear(self) -> None:
@@ -163,20 +163,20 @@ class Recipients(dict[Row, list[tuple[str, NearLink, bool]]]):
 
 
 class Survey(NamedTuple):
-    """The facts that garbage collection gathers in one pass over the near nodes, instead of one pass per stream."""
+    """The facts that garbage collection gathers in one pass over the neighbours, instead of one pass per stream."""
 
     vouchers: dict[str, str]
-    """For each near node that was never reached, the common ancestor that acknowledges messages on its behalf."""
+    """For each neighbour that was never reached, the common ancestor that acknowledges messages on its behalf."""
     carriers: dict[Row, Collection[str]]
-    """For each message stream that this node knows, the near nodes that must receive it."""
+    """For each message stream that this node knows, the neighbours that must receive it."""
     kept_rows: set[Row]
-    """The message streams of which a near node may still buffer a message for retransmission."""
+    """The message streams of which a neighbour may still buffer a message for retransmission."""
 
 
 class LoCaMu(Dissemination):
     """The dissemination layer of one node.
 
-    Invariants: `log.kept` is in causal order. A near node gets a kept message only after all earlier ones that it may
+    Invariants: `log.kept` is in causal order. A neighbour gets a kept message only after all earlier ones that it may
     lack.
     """
 
@@ -194,10 +194,10 @@ class LoCaMu(Dissemination):
         self._neighbourhood = neighbourhood
         self.log = TreeLog({peer: NearLink({}, {}) for peer in neighbourhood.view.near}, spares=True)
         self._direct: dict[ProcessId, int] = {}
-        """The near nodes that are sent each new message immediately, each with its rank in the order of sending."""
+        """The neighbours that are sent each new message immediately, each with its rank in the order of sending."""
         self._recipients = Recipients()
         self._label_carriers: dict[str, list[ProcessId]] = {}
-        """A cache of the near nodes that receive each broadcast label, which saves a hub a scan for each stream."""
+        """A cache of the receiving neighbours for each label (routing key), which saves a scan for each stream."""
 
     @override
     def start(self) -> None:
@@ -239,7 +239,8 @@ class LoCaMu(Dissemination):
         link.told[copy.row] = (copy.counter, True)
         if self._is_new(copy):
             if self.log.foreign_bytes > SLOW_LINE_BYTES and sender not in self._direct:
-                # The sender has routed this message around a node between the two, which may be a slow parent.
+                # The sender has bypassed a node that lies between it and this node, which may be this node's slow
+                # parent.
                 for peer in self._direct_among(self._at_and_above(self._neighbourhood.view.path)):
                     self._defer_backlog(peer)
             self.upward(self._take(copy))
@@ -324,7 +325,7 @@ class LoCaMu(Dissemination):
         """A hook for subclasses, called when the stream `row` may have been added to one of this node's tables."""
 
     def _take(self, copy: Copy) -> Copy:
-        """Keep a new message, send it to the near nodes that get new messages immediately, and return it.
+        """Keep a new message, send it to the neighbours that get new messages immediately, and return it.
 
         A `Shed` is first narrowed to the messages that this node lacks.
         """
@@ -392,7 +393,7 @@ class LoCaMu(Dissemination):
         return bisect_right(self.log.positions.get(row, ()), counter, key=lambda position: kept[position].counter)
 
     def laggards(self) -> list[ProcessId]:
-        """The near nodes that may lack a message that this node has published. O(streams x near nodes)."""
+        """The neighbours that may lack a message that this node has published. O(streams x neighbours)."""
         latest = self._latest_own()
         return [peer for peer in self.log.links if any(self._lacks(peer, copy) for copy in latest)]
 
@@ -405,7 +406,7 @@ class LoCaMu(Dissemination):
         return [copy for copy in self.latest() if self._is_own(copy.origin)]
 
     def lacked_own_counts(self) -> dict[Row, int]:
-        """Return the last sequence number of each own stream that a near node lags in. O(streams x near nodes)."""
+        """Return the last sequence number of each own stream that a neighbour lags in. O(streams x neighbours)."""
         lacked = (copy for copy in self._latest_own() if any(self._lacks(peer, copy) for peer in self.log.links))
         return {copy.row: copy.counter for copy in lacked}
 
@@ -445,7 +446,7 @@ class LoCaMu(Dissemination):
                 view.isolation.note(copy.row, is_own=self._is_own(copy.origin))
 
     def watch_all_rows(self) -> None:
-        """Clear the cache of recipients, so that each stream's next message runs the checks that cached ones skip."""
+        """Clear the cache of recipients, so that each stream's next message takes the slow path with all checks."""
         self._recipients.clear()
 
     def unreported_rows(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
@@ -471,11 +472,11 @@ class LoCaMu(Dissemination):
 
     @property
     def served_at_once(self) -> list[ProcessId]:
-        """The near nodes that get each new message without a delay."""
+        """The neighbours that get each new message without a delay."""
         return [*self._direct]
 
     def may_leave(self) -> bool:
-        """Whether this node can leave without losing its messages, once it has sent them to its near nodes."""
+        """Whether this node can leave without losing its messages, once it has sent them to its neighbours."""
         return True
 
     # serving
@@ -491,7 +492,7 @@ class LoCaMu(Dissemination):
         return not topic or hops_to_scope(self._neighbourhood.view.near[peer].path, topic) <= self._neighbourhood.reach
 
     def _carriers(self, row: Row) -> Collection[ProcessId]:
-        """Return the near nodes that must receive the stream `row`. Only a topic limited to a subtree needs a scan."""
+        """Return the neighbours that must receive the message stream `row`."""
         origin, topic = row
         if topic == UP:
             return self._at_and_above(self._neighbourhood.name_of(origin))
@@ -506,7 +507,7 @@ class LoCaMu(Dissemination):
         return [peer for peer in links if self._carries(peer, row)] if "@" in topic else links
 
     def _at_and_above(self, path: str) -> list[ProcessId]:
-        """Return the near nodes between `path` and the root, both included."""
+        """Return the neighbours on the way from `path` to the root, both included."""
         holders = self._recipients.holders
         if holders is None:
             holders = {}
@@ -527,7 +528,10 @@ class LoCaMu(Dissemination):
         log.old_peers = [*log.old_peers, peer] if is_old else [each for each in log.old_peers if each != peer]
 
     def set_interest(self, peer: ProcessId, interest: str) -> None:
-        """Record the label prefix that `peer` wants. The next `reroute` sends it the buffered messages that match."""
+        """Record the prefix by which `peer` filters labels (routing keys of broadcasts).
+
+        The next `reroute` sends `peer` the buffered messages that match.
+        """
         log = self.log
         former = log.interests.pop(peer, "")
         if interest:
@@ -538,7 +542,7 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def awaited_upgrades(self) -> list[ProcessId]:
-        """Return the near nodes of old releases for which messages of the ancestors-only topic `UP` are withheld."""
+        """Return the neighbours of old releases for which messages of the ancestors-only topic `UP` are withheld."""
         log = self.log
         old = [peer for peer in log.old_peers if peer in log.links]
         return [peer for peer in old if any(row[1] == UP and self._carries(peer, row) for row in log.positions)]
@@ -602,7 +606,7 @@ class LoCaMu(Dissemination):
         return [peer for peer, link in self.log.links.items() if link.told is not None and peer not in suspects]
 
     def _first_live(self) -> list[ProcessId]:
-        """Return the live near nodes with no live node in between, except any whose backlog is left to another node."""
+        """Return the live neighbours with no live node in between, except any whose backlog is left to another node."""
         view = self._neighbourhood.view
         first = []
         live = {view.near[peer].path: peer for peer in self._live()}
@@ -678,7 +682,7 @@ class LoCaMu(Dissemination):
     def _deferral_for(self, position: int) -> int:
         return DEFERRAL_TIMERS + len(self.log.kept[position].payload) // SLOW_LINE_BYTES
 
-    # reporting and forgetting
+    # progress reports and garbage collection
 
     def _wake(self) -> None:
         log = self.log
@@ -690,7 +694,7 @@ class LoCaMu(Dissemination):
         """From now on, also report and collect garbage after each `COLLECT_BYTES` of messages. A socket host calls it.
 
         With the timer alone, a node keeps two seconds of traffic, whatever the rate. Now it keeps the messages in
-        flight, and about `COLLECT_BYTES` each for its own collection and for a near node's report. Such a collection
+        flight, and about `COLLECT_BYTES` each for its own collection and for a neighbour's report. Such a collection
         does not count as a timer: it makes no node late, and shortens no timeout.
         """
         self._collects_by_volume = True
@@ -708,8 +712,8 @@ class LoCaMu(Dissemination):
         if is_periodic:
             log.timing = False
         self._recipients.clear()
-        # A joining node drops no message yet, since it learns who may lack one only after its parent has sent the
-        # backlog.
+        # A joining node drops no buffered message yet, since it learns which neighbours may lack a message only after
+        # its parent has sent the backlog.
         if not self._neighbourhood.view.contact:
             self._collect_and_report(serves_late=is_periodic)
             if is_periodic:
@@ -774,7 +778,7 @@ class LoCaMu(Dissemination):
             self._wake()
 
     def _survey(self) -> Survey:
-        """Return which near nodes receive and buffer each stream. Ask ancestors to acknowledge for unreached nodes."""
+        """Return which neighbours receive and buffer each stream. Ask ancestors to acknowledge for unreached nodes."""
         log = self.log
         unshown = [peer for peer, link in log.links.items() if link.shown is None]
         vouchers = {peer: voucher for peer in unshown if (voucher := self._voucher(peer))}
@@ -820,7 +824,7 @@ class LoCaMu(Dissemination):
     def _voucher(self, peer: ProcessId) -> ProcessId:
         """Return the common ancestor that confirms messages for `peer`, if `peer` is on another branch and never met.
 
-        That ancestor is near both nodes. `peer` has every message that the ancestor has dropped, and keeps nothing of a
+        That ancestor is linked to both. `peer` has every message that the ancestor has dropped, and keeps nothing of a
         stream that it has forgotten. No copy can be in flight from `peer`, which sends none before this node's first
         report. Without this rule, two of the root's children behind NAT would keep all messages for each other.
         """
@@ -832,7 +836,7 @@ class LoCaMu(Dissemination):
         return next((each for each, at in view.near.items() if at.path == top and links[each].told is not None), "")
 
     def _confirmed(self, row: Row, survey: Survey) -> int:
-        """Return the sequence number up to which all near nodes that receive the stream `row` have it."""
+        """Return the sequence number up to which all neighbours that receive the stream `row` have it."""
         vouchers = survey.vouchers
         counts = (
             self._vouched(vouchers[peer], row) if peer in vouchers else LoCaMu._has(self, peer, row)
@@ -863,7 +867,7 @@ class LoCaMu(Dissemination):
         return row not in survey.kept_rows
 
     def report(self, peer: ProcessId) -> None:
-        """Report to a near node the state of each stream that has changed since the last report to it."""
+        """Report to a neighbour the state of each stream that has changed since the last report to it."""
         self._report_rows(peer, [*self.log.seen | (self.log.links[peer].shown or {})])
 
     def _report_rows(self, peer: ProcessId, rows: Iterable[Row], *, carries_all: bool = False) -> None:
@@ -887,7 +891,7 @@ class LoCaMu(Dissemination):
         if is_first and link.is_stale:
             self._port.send((peer,), Refresh())
 
-    # the bound on a backlog
+    # the memory limit on buffered messages
 
     def _shed(self) -> None:
         """Drop the older half of the largest stream's backlog until the rest fits, so a flood spares quiet topics."""
@@ -957,7 +961,7 @@ class LoCaMu(Dissemination):
             for peer in [each for each in self._neighbourhood.view.suspects if self._lacks(each, oldest)]:
                 self._neighbourhood.evict(peer)
 
-    # a tree that changes
+    # joins and departures of nodes
 
     @override
     def neighbour_up(self, peer: ProcessId) -> None:
@@ -974,18 +978,18 @@ class LoCaMu(Dissemination):
         self._recipients.clear()
 
     def position_emptied(self, peer: ProcessId, path: str) -> None:
-        """A hook that is called after the near node `peer` is removed, with the tree path that it had."""
+        """A hook that is called after the neighbour `peer` is removed, with the tree path that it had."""
 
     def awaited_for(self, path: str) -> list[ProcessId]:
-        """Prepare to admit a node at `path`, and return the near nodes that the admission must wait for."""
+        """Prepare to admit a joiner at the tree path `path`, and return the neighbours that must answer first."""
         return []
 
     def needed_for(self, path: str) -> list[ProcessId]:
-        """Return the near nodes that must answer before a joiner is admitted at `path`, without side effects."""
+        """Return the neighbours that must answer before a joiner is admitted at `path`, without side effects."""
         return []
 
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send `peer` its backlog before it is connected to a new node, and return the stream counters to adopt."""
+        """Send `peer` its backlog before it may contact a new node, and return the stream counters that it adopts."""
         self.serve(peer)
         return self.rows_for(peer)
 
@@ -998,7 +1002,7 @@ class LoCaMu(Dissemination):
         return self.rows_for(child)
 
     def _need_of(self, twin: ProcessId) -> Callable[[Copy], bool]:
-        """Return a test of whether the joiner `twin` needs a buffered message, because a node near it may lack it."""
+        """Return a test of whether the joiner `twin` needs a buffered message, which a neighbour of it may lack."""
         view = self._neighbourhood.view
         peers = [peer for peer, at in view.near.items() if self._neighbourhood.is_near(view.near[twin].path, at.path)]
         return lambda copy: not view.is_lean or any(self._lacks(peer, copy) for peer in peers)

@@ -89,17 +89,17 @@ class Heard(WireMessage, frozen=True, array_like=True, gc=False, tag=91):
 
 
 class Vouch(WireMessage, frozen=True, array_like=True, gc=False, tag=191):
-    """Asks an ancestor to confirm messages on behalf of a node on another branch, which the sender cannot reach."""
+    """Asks an ancestor to acknowledge messages on behalf of a node on another branch that the sender cannot reach."""
 
 
 class Vouched(WireMessage, frozen=True, array_like=True, gc=False, tag=192):
-    """For each buffered stream: origin, topic, and the sequence number that all the sender's near nodes have."""
+    """For each buffered stream: origin, topic, and the sequence number that all the sender's neighbours have."""
 
     rows: tuple[tuple[str, str, int], ...]
 
 
 class Refresh(WireMessage, frozen=True, array_like=True, gc=False, tag=193):
-    """Asks for a new progress report, since the receiver's first may be outdated. The answer follows the new report."""
+    """Asks the receiver to report again which messages it has. With `is_answer`, it marks the end of that report."""
 
     is_answer: bool = False
 
@@ -111,7 +111,7 @@ class Join(WireMessage, frozen=True, array_like=True, gc=False, tag=92):
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
-    """Accepts a `Join`, with the child's path, near nodes and stream counters. It follows the parent's backlog."""
+    """Accepts a `Join`, with the child's path, neighbours and stream counters. It follows the parent's backlog."""
 
     path: str
     near: tuple[tuple[str, TreePosition], ...]
@@ -122,16 +122,16 @@ class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=93):
 
 
 class Children(WireMessage, frozen=True, array_like=True, gc=False, tag=94):
-    """Introduces the sender's neighbours that are near the receiver. An empty one is a handshake with a new node.
+    """Introduces the neighbours that sender and receiver have in common. An empty one is a handshake with a new node.
 
     The later fields serve the replacement of an inner node.
     """
 
     positions: tuple[tuple[str, TreePosition], ...]
     awaited: tuple[tuple[str, TreePosition], ...] = ()
-    """The nodes for which the receiver must buffer messages, but which it must not contact yet."""
+    """New neighbours for which the receiver must already buffer messages, but which it must not contact yet."""
     released: str = ""
-    """A node that the receiver may contact from now on, having been sent all messages up to the counters `rows`."""
+    """A new neighbour that the receiver may now contact, since the receiver has been sent all messages up to `rows`."""
     rows: tuple[tuple[str, str, int], ...] = ()
     stage: Stage = ""
     """The sender's stage in the upgrade from release 0.4.0, or empty if this frame does not report it."""
@@ -145,29 +145,32 @@ class Gone(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=Tr
     beyond: tuple[tuple[str, str], ...] | None = None
     """Names and addresses of remaining nodes, through which a leaving node's descendants can rejoin. See `orphans`."""
     rows: tuple[tuple[str, str, int], ...] = ()
-    """In a leave notice with `beyond`, the sender's final counter of each stream that the receiver may not know."""
+    """In a leave notice that lists `beyond`, the sender's last sequence numbers that the receiver may not know."""
     orphan: str = ""
-    """If the notice only reports that a leave has disconnected the receiver's subtree, that subtree's top path."""
+    """The path of the top node of the receiver's subtree, if this notice only reports that a leave disconnected it."""
 
 
-# The remaining messages are used only in routed trees; see `routing`.
+# The message types below are used only with routing by subscription; see `routing`.
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=150):
-    """Asks the parent to forward a topic to the sender. The parent numbers its grant, with a number above `term`."""
+    """Asks the parent to forward a topic to the sender. The parent's approval gets a sequence number above `term`."""
 
     topic: str
     term: int
 
 
 class Handed(WireMessage, frozen=True, array_like=True, gc=False, tag=151):
-    """One message of a backlog, sent ahead of its `Admit` or `Bridge` because the whole would not fit in one frame."""
+    """One message of a backlog that is too large for one frame. A later `Admit` or `Bridge` applies the backlog."""
 
     copy: Copy | PathCopy | Shed
 
 
 class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
-    """Grants a child's request for a topic (`Want`), with a grant number and stream counters, after the backlog."""
+    """Approves a child's request to receive a topic (`Want`), after the topic's backlog.
+
+    It carries the approval's sequence number, and the last sequence number of each of the topic's message streams.
+    """
 
     topic: str
     term: int
@@ -175,7 +178,7 @@ class Admit(WireMessage, frozen=True, array_like=True, gc=False, tag=152):
 
 
 class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
-    """A parent's notice to other nodes that its child now receives a topic. It is sent before any later message."""
+    """A parent's notice to its neighbours that its child now receives a topic. It precedes all later messages."""
 
     topic: str
     term: int
@@ -183,20 +186,23 @@ class Named(WireMessage, frozen=True, array_like=True, gc=False, tag=153):
 
 
 class Carry(WireMessage, frozen=True, array_like=True, gc=False, tag=154):
-    """Tells a near node that the sender now receives a topic. It is sent after a progress report on that topic."""
+    """Tells a neighbour that the sender now receives a topic. It follows a progress report on that topic."""
 
     topic: str
     term: int
 
 
 class Open(WireMessage, frozen=True, array_like=True, gc=False, tag=155):
-    """Acknowledges that a node now receives a topic (`Carry`). That node then accepts the sender's messages of it."""
+    """Acknowledges a neighbour's notice that it receives a topic (`Carry`).
+
+    The neighbour then accepts that topic's messages from the sender.
+    """
 
     topic: str
 
 
 class Quit(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
-    """Tells the near nodes that the sender no longer receives a topic."""
+    """Tells the neighbours that the sender no longer receives a topic."""
 
     topic: str
 
@@ -212,6 +218,9 @@ class Announced(WireMessage, frozen=True, array_like=True, gc=False, tag=157):
 
 
 class Bridge(WireMessage, frozen=True, array_like=True, gc=False, tag=158):
-    """The sender's stream counters, sent after its backlog when it introduces a replacement node to a distant node."""
+    """The last sequence number of each stream at the sender, which follows the sender's backlog.
+
+    It is sent when the sender introduces a replacement node and a distant node to each other.
+    """
 
     rows: tuple[tuple[str, str, int], ...]

@@ -1,20 +1,22 @@
-"""LoCaMu's membership: the near nodes, suspicions of them, and nodes that come and go.
+"""LoCaMu's membership: the neighbours, suspicions of them, and nodes that come and go.
 
 Source: Santos 2019, sections III.A and III.C; joins and departures are ours.
+
+A node's *neighbours* (`near`) are all the nodes to which it has a link, and not only its parent and children.
 
 The paper links all nodes at most f + 1 hops apart. A *lean* tree leaves out the sideways links among them, see
 `is_sideways`: a detour then passes above the common ancestor. So a node has links to its ancestors and descendants
 within f + 1 hops, and only the branches of the top f levels have links to each other.
 
-A leaf joins as its parent's twin: it gets the parent's rows, and the kept messages that its own near nodes may lack. So
+A leaf joins as its parent's twin: it gets the parent's rows, and the kept messages that its own neighbours may lack. So
 it can serve others in order from the start.
 
-The parent names the child to its near nodes before it tells them of any later message, and they drop a message only
+The parent names the child to its neighbours before it tells them of any later message, and they drop a message only
 when they know that the parent has it. So they keep all that the child lacks.
 
 An inner node is replaced in the same way, and the root as the twin of one of its children. That is enough for all
 nodes that the twin's original knows. Those f + 1 hops below the new node lie beyond: either may have dropped or
-forgotten what the other lacks or keeps. Their parent, which is near both, brings them together in two steps. It names
+forgotten what the other lacks or keeps. Their parent, a neighbour of both, connects them in two steps. It names
 each to the other before it tells them of any later message, so that they keep what comes. Then it serves each, and
 releases it with its own rows. A node speaks to the other only once it is released.
 
@@ -22,7 +24,7 @@ Frames of unknown nodes are ignored, so a node that has gone leaves no record. T
 learn of the other; the later handshake is accepted, and opens their exchange.
 
 Release 0.4.0 has sideways links, evicts nodes for a backlog, and cannot read `Shed`. Its trees change in stages, which
-each node tells its near nodes. A stage never goes back.
+each node tells its neighbours. A stage never goes back.
 
 | Stage | Meaning | Behaviour |
 |---|---|---|
@@ -70,16 +72,16 @@ class TreeView(msgspec.Struct, array_like=True):
     applicants: list[str] = []
     """The nodes that have asked to join, and must wait."""
     awaited: list[str] = []
-    """The near nodes that this node must not contact yet, during the replacement of an inner node."""
+    """The new neighbours that this node must not contact yet, while a non-leaf node of the tree is replaced."""
     unreleased: list[tuple[str, str]] = []
-    """While an inner node is replaced, the pairs (a, b) for which this node has yet to tell a that it may contact b."""
+    """While a non-leaf node is replaced, the pairs (a, b) where this node has yet to allow node a to contact node b."""
     new_root: str = ""
     """The replacement root, if it has joined the tree through this node."""
     stage: Stage = ""
     stages: dict[str, Stage] = {}
-    """By near node, its reported stage in the upgrade from release 0.4.0, until this node's upgrade is complete."""
+    """By neighbour, its reported stage in the upgrade from release 0.4.0, until this node's upgrade is complete."""
     suffix: int | None = None
-    """The suffix that tells apart nodes of one name in message ids. See `Neighbourhood._keeps_plain_ids`."""
+    """The suffix that tells apart nodes with equal names in message ids. See `Neighbourhood._keeps_plain_ids`."""
     isolation: Isolation | None = None
     """Set on sockets while this node's subtree is disconnected from the rest of the tree. See `orphans`."""
 
@@ -93,7 +95,10 @@ class TreeView(msgspec.Struct, array_like=True):
 
 
 class FixedTree(Membership):
-    """A node's position in a static tree. `f` consecutive nodes on a path may be down; for `children` see `Layout`."""
+    """The membership layer of a static tree, in which `f` consecutive nodes on a path may be down.
+
+    For `children`, see `Layout`.
+    """
 
     least_f: ClassVar[int] = 1
     first_stage: ClassVar[Stage] = ""
@@ -108,7 +113,7 @@ class FixedTree(Membership):
         self.reach = f + 1
         self._port = port
         self.concurrent_leavers: set[ProcessId] = set()
-        """The near nodes that have left concurrently with this node, or immediately after it."""
+        """The neighbours that have left concurrently with this node, or immediately after it."""
         tree = layout(roster.names or (port.name,), children)
         near = tree.within(self.name, self.reach)
         self.initial_layout = (roster.names or (port.name,), children)
@@ -128,7 +133,7 @@ class FixedTree(Membership):
 
 
 class Neighbourhood(FixedTree):
-    """LoCaMu's membership layer, which tracks the near nodes, suspicions, joins, leaves and replacements."""
+    """LoCaMu's membership layer, which tracks the neighbours, suspicions, joins, leaves and replacements."""
 
     wire_types: ClassVar[tuple[type[WireMessage], ...]] = (Join, Welcome, Children, Gone)
     standing: ClassVar[frozenset[str]] = frozenset({"near"})
@@ -170,7 +175,7 @@ class Neighbourhood(FixedTree):
             self.changed()
 
     def leave_now(self) -> None:
-        """Send the near nodes their backlog, and leave. An inner node's position counts as crashed until refilled."""
+        """Send the neighbours their backlog, and leave. An inner node's position counts as crashed until refilled."""
         for peer in self._reported:
             self.above.serve(peer)
         below = set(self.descendants if self.directory else ())
@@ -181,7 +186,7 @@ class Neighbourhood(FixedTree):
         self._end(MembershipChanged(left=(self.name,)))
 
     def _beyond(self, descendant: ProcessId) -> tuple[tuple[str, str], ...]:
-        """Return the remaining nodes that `descendant` reaches only through this node or its ancestors."""
+        """Return the names and addresses of staying nodes outside the reach of `descendant`, for a leave notice."""
         near = self.view.near
         path = near[descendant].path
         others = (peer for peer in near if peer != descendant and not self.is_near(path, near[peer].path))
@@ -196,13 +201,13 @@ class Neighbourhood(FixedTree):
         return tuple(dict([*self.addresses(self.ancestors), *self.far_ancestors]).items())[:NAMED_BEYOND]
 
     def addresses(self, peers: Iterable[ProcessId]) -> list[tuple[str, str]]:
-        """Return the name and address of each of the near nodes `peers` that is not leaving."""
+        """Return the name and address of each of the neighbours `peers` that is not leaving."""
         directory = self.directory
         staying = (peer for peer in peers if peer not in self.concurrent_leavers)
         return [(peer, directory.where(peer)) for peer in staying] if directory else []
 
     def _note_isolation(self, gone: Gone) -> None:
-        """Record that this subtree is disconnected, if `gone` announces the departure of its last near ancestor."""
+        """Record that this node's subtree is disconnected, if `gone` says that its last linked ancestor has left."""
         view = self.view
         staying = [peer for peer in self.ancestors if peer not in self.concurrent_leavers]
         if self.directory and staying == [gone.name] and view.path.count(".") >= self.reach:
@@ -233,7 +238,7 @@ class Neighbourhood(FixedTree):
             self.concurrent_leavers.add(peer)
 
     def expelled(self, by: ProcessId) -> None:
-        """End this node's membership, because the near node `by` says that it is evicted."""
+        """End this node's membership, because the neighbour `by` says that it is evicted."""
         if by in self.view.near and self.view.phase != "gone":
             self._end(MembershipChanged(evicted=(self.name,)))
 
@@ -243,7 +248,7 @@ class Neighbourhood(FixedTree):
             self._end(MembershipChanged(evicted=(self.name,)))
 
     def evict(self, peer: ProcessId) -> None:
-        """Evict a near node permanently. Raises `NotAMemberError` for a node that is not near."""
+        """Evict a neighbour permanently. Raises `NotAMemberError` for any other node."""
         if peer not in self.view.near:
             raise NotAMemberError(f"{peer!r} is no near node of {self.name!r}: evict it at its parent")
         self._remove(Gone(peer, evicted=True))
@@ -276,7 +281,7 @@ class Neighbourhood(FixedTree):
         """Adopt `heir` as the new parent, and evict the former parent and the nodes `gone`.
 
         This stands for the frames of the grandparent that admitted `heir`, which may be lost with it. `heir` must know
-        this node, and so has kept all that it lacks. The grandparent must still be near, so that this node has neither
+        this node, and so has kept all that it lacks. The grandparent must keep its link, so that this node has neither
         dropped what `heir` may lack nor forgotten what `heir` may keep.
         """
         near = self.view.near
@@ -300,7 +305,7 @@ class Neighbourhood(FixedTree):
         return self.view.stage in {"", "waiting"}
 
     def _advance(self) -> None:
-        """Advance the upgrade stage once all near descendants are ready. At the root, that completes the upgrade."""
+        """Advance the upgrade from release 0.4.0 once all linked descendants are ready. At the root, complete it."""
         view = self.view
         if view.stage != "waiting" or view.applicants:
             return
@@ -384,7 +389,7 @@ class Neighbourhood(FixedTree):
         return is_name_checked and not welcome.has_suffix
 
     def changed(self) -> None:
-        """React to a change of the near nodes: reroute messages, and complete waiting joins and this node's leave."""
+        """React to a change of the neighbours: reroute messages, and complete waiting joins and this node's leave."""
         view = self.view
         links = self.above.log.links
         if view.contact or view.phase == "gone":
@@ -416,24 +421,24 @@ class Neighbourhood(FixedTree):
 
     @property
     def ancestors(self) -> list[ProcessId]:
-        """The near nodes above this one, the nearest first."""
+        """The ancestors to which this node has a link, the nearest first."""
         view = self.view
         above = [name for name, position in view.near.items() if view.path.startswith(f"{position.path}.")]
         return sorted(above, key=lambda name: -len(view.near[name].path))
 
     @property
     def descendants(self) -> list[ProcessId]:
-        """The near nodes below this one."""
+        """The descendants to which this node has a link."""
         return [name for name, position in self.view.near.items() if position.path.startswith(f"{self.view.path}.")]
 
     @property
     def successor_at_root(self) -> ProcessId:
-        """The root, if it is a near node and has replaced a root of another name. Otherwise an empty string."""
+        """The root, if it is a neighbour and has replaced a root of another name. Otherwise an empty string."""
         roots = ((peer, at.path) for peer, at in self.view.near.items() if not parent(at.path))
         return next((peer for peer, path in roots if self.name_of(peer) != path), "")
 
     def close_to(self, path: str, names: Iterable[ProcessId]) -> tuple[tuple[ProcessId, TreePosition], ...]:
-        """Return each of the near nodes `names` that is also near `path`, with its position."""
+        """Return each of the neighbours `names` that also has a link to the node at `path`, with its position."""
         near = self.view.near
         return tuple(
             (name, TreePosition(near[name].path, self.directory.where(name) if self.directory else ""))
@@ -484,7 +489,7 @@ class Neighbourhood(FixedTree):
                 self._introduce(peer, (child,))
 
     def _introduce(self, peer: ProcessId, children: Iterable[ProcessId]) -> None:
-        """Introduce `children` to `peer`, with the nodes that `peer` must buffer messages for and not yet contact."""
+        """Introduce `children` to `peer`, and list the new neighbours that `peer` must not contact yet."""
         path = self.view.near[peer].path
         awaited = [other for each, other in self.view.unreleased if each == peer]
         positions = self.close_to(path, (child for child in children if child not in awaited))
@@ -528,7 +533,7 @@ class Neighbourhood(FixedTree):
     def _greet(self, positions: Iterable[tuple[ProcessId, TreePosition]]) -> None:
         view = self.view
         for name, position in positions:
-            # A node whose upgrade from 0.4.0 is incomplete also introduces nodes on other branches, which are not near.
+            # A node whose upgrade from 0.4.0 is incomplete also introduces nodes on other branches that need no link.
             if name != self.name and name not in view.near and self.is_near(view.path, position.path):
                 self._add(name, position)
                 self._port.send((name,), Children(()))

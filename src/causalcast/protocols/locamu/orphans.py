@@ -17,7 +17,7 @@ from causalcast.protocols.locamu.messages import Row
 from causalcast.protocols.locamu.shape import HERE, LABELLED, UP, is_within
 
 NAMED_BEYOND: Final = 16
-"""The most remaining nodes that a leaving node lists for its descendants, with its ancestors first."""
+"""The most fallback contacts that a leaving node lists for its descendants. Its ancestors come first."""
 
 
 class Isolation(msgspec.Struct, array_like=True):
@@ -33,7 +33,7 @@ class Isolation(msgspec.Struct, array_like=True):
     """Whether this node has itself published a message that the rest of the tree should receive and lacks."""
 
     def note(self, row: Row, *, is_own: bool) -> None:
-        """Record that a message of the stream `row` has not left the disconnected subtree."""
+        """Record that a message of the stream `row` could not be sent beyond this node's disconnected subtree."""
         topic = row[1]
         _, at, scope = topic.rpartition("@")
         has_scope = at and topic != UP and not topic.startswith(LABELLED)

@@ -3,31 +3,31 @@
 Source: Santos 2019, section III.B, which assumes routing tables and does not say how they change. The changes are ours.
 
 Theory of operation. A publication always climbs to the root. It descends only into *carriers*: the subscribers of its
-topic and their ancestors. Each node records, by topic, which near nodes carry it, and runs `locamu` among those.
+topic and their ancestors. Each node records, by topic, which neighbours carry it, and runs `locamu` among those.
 Broadcasts and topics with a scope are flooded as before. The order of `locamu` rests on each node having the causes of
 what it passes on, so the rules below let a node begin and cease to carry without a gap.
 
 | Rule | What it says | Method |
 |---|---|---|
 | twin | A node asks its parent, which becomes a carrier first, and hands down its kept messages and rows | `_admit` |
-| name | The parent names the new carrier to the near nodes before it reports any later message | `_name` |
-| fence | The new carrier greets its near nodes, and ignores the copies of each until that has answered | `_is_fenced` |
-| unsure | Until then, that near node may keep and lack anything | `_is_unanswered` |
-| drain | A carrier quits once the near carriers have all that it took. A replacement takes that over | `_is_drained` |
+| name | The parent names the new carrier to the neighbours before it reports any later message | `_name` |
+| fence | The new carrier greets its neighbours, and ignores the copies of each until that has answered | `_is_fenced` |
+| unsure | Until then, that neighbour may keep and lack anything | `_is_unanswered` |
+| drain | A carrier quits once adjacent carriers have all that it took. A replacement takes that over | `_is_drained` |
 | regreet | If a carrier below goes without draining, greet again, and get its messages before quitting | `_regreet` |
 | orphan | What a node says that it carries does not count once the parent that it named is gone | `_is_orphan` |
 | borrow | Before it admits a new root, a child becomes the twin of its siblings in their topics | `awaited_for` |
 | vacancy | While the root's position is empty, keep all that climbs, and quit no topic | `_confirmed` |
 | recall | A node that has quit remembers how far it was, for a new root may bring that again | `unrepeated` |
-| linger | A leaver waits until near nodes have reported its last messages, for a fence may ignore them | `may_leave` |
+| linger | A leaver waits until neighbours have reported its last messages, for a fence may ignore them | `may_leave` |
 
-A parent numbers its admissions with *terms*, which tell a near node whether the parent's word or the child's is newer.
+A parent numbers its admissions with *terms*, which tell a neighbour whether the parent's word or the child's is newer.
 
 Promise. As `locamu` within each topic. A subscription is complete after one round trip to the nearest carrier above,
 and waits while a node on that way is down. A subscriber may also get some earlier messages.
 The order *between* topics is promised only with f = 0, where no node is routed around.
 
-Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a near node carries.
+Cost: a copy for each node on the way to the root and each carrier; a `Route` for each topic that a neighbour carries.
 A subscription walks the rows and messages of its own topic only. A timer walks the routes only while they change.
 """
 
@@ -77,19 +77,28 @@ class Route(msgspec.Struct, array_like=True):
     """Whether this node has asked its parent for the topic, or receives it. The root always receives every topic."""
     subscribed: bool = False
     waiting: list[str] = []
-    """The nodes that have asked this node to route the topic to them, and are not admitted yet."""
+    """The nodes that have asked this node to forward the topic to them, and await its approval."""
     term: int = 0
-    """The sequence number of the grant by which the parent began to forward the topic to this node."""
+    """The sequence number of the parent's approval of this node's request to receive the topic."""
     carriers: dict[str, int] = {}
-    """The near nodes that have themselves announced that they receive the topic, each with its grant's number."""
+    """The neighbours that have announced that they receive the topic.
+
+    Each has the sequence number with which its parent approved its request for the topic.
+    """
     named: dict[str, int] = {}
-    """The near nodes that only their parents have announced as receiving the topic, each with its grant's number."""
+    """The neighbours that receive the topic according to their parents, but have not announced that themselves.
+
+    Each has the sequence number with which its parent approved its request for the topic.
+    """
     unopened: dict[str, int] = {}
-    """By near node, how many announcements that this node receives the topic (`Carry`) it has not acknowledged."""
+    """By neighbour, how many announcements that this node receives the topic (`Carry`) it has not acknowledged."""
     lender: str = ""
-    """The sibling that was asked for the topic, because the root's position is empty."""
+    """The sibling that this node has asked to forward the topic, because the tree has no root."""
     drain: int | None = None
-    """The log position at which the topic ceased to be wanted. Earlier messages must be acknowledged before leaving."""
+    """The message log's length when the topic ceased to be wanted.
+
+    The node stops receiving the topic only once all earlier messages are acknowledged.
+    """
 
 
 class Routes(msgspec.Struct, array_like=True):
@@ -97,19 +106,22 @@ class Routes(msgspec.Struct, array_like=True):
 
     topics: dict[str, Route] = {}
     term: int = 0
-    """The sequence number of the last grant by which this node began to forward a topic to another node."""
+    """The sequence number of this node's last approval of another node's request to receive a topic."""
     admitted: int = 0
-    """The highest sequence number of any grant by which a parent began to forward a topic to this node."""
+    """The highest sequence number with which any parent has approved a request of this node to receive a topic."""
     greeted: dict[str, int] = {}
-    """By near node, the number of the last topic grant that it has announced. Absent until it has listed its topics."""
-    parents: dict[str, str] = {}
-    """By near node, the node that it has announced as its parent, and that may therefore forward new topics to it."""
-    handed: dict[str, list[Copy | PathCopy | Shed]] = {}
-    """By near node, the backlog that it has sent ahead of the frame that applies it (`Admit` or `Bridge`)."""
-    overdue: dict[str, int] = {}
-    """By near node that has never contacted this node, the number of the last topic grant that its parent announced.
+    """By neighbour, the sequence number of the latest approved request to receive a topic that it has announced.
 
-    The node may receive any topic until it has confirmed that number itself.
+    A neighbour has no entry until it has listed its topics.
+    """
+    parents: dict[str, str] = {}
+    """By neighbour, the node that it has announced as its parent, which may start to forward new topics to it."""
+    handed: dict[str, list[Copy | PathCopy | Shed]] = {}
+    """By neighbour, the backlog messages that it has sent, held until its `Admit` or `Bridge` applies them."""
+    overdue: dict[str, int] = {}
+    """By neighbour that has never made contact, the sequence number of its last approved request to receive a topic.
+
+    The neighbour's parent announces the number. Until the neighbour confirms the number, it may receive any topic.
     """
     has_fences: bool = True
     """Whether a node that begins to receive a topic ignores a peer's messages of it until the peer acknowledges that.
@@ -124,7 +136,10 @@ class Routes(msgspec.Struct, array_like=True):
 
 
 class RouteReview:
-    """Lets the timer skip its scan of all routes while none has changed. It pickles as empty, which forces a scan."""
+    """A cache that lets the periodic timer skip its scan of all topic routes while none has changed.
+
+    It pickles as empty, which forces a scan.
+    """
 
     below: set[ProcessId] | None = None
     """The descendants at the last scan of the topic routes, if that found no work. A route change must reset it."""
@@ -146,7 +161,7 @@ class RoutedLoCaMu(LoCaMu):
     """The dissemination layer of one node of a routed tree.
 
     Invariants: the parent of a carrier is a carrier or the root. A node has rows only of the topics that it carries and
-    of the origins below it. A near node that may be a carrier is treated as one. A position stays a carrier, whichever
+    of the origins below it. A neighbour that may be a carrier is treated as one. A position stays a carrier, whichever
     node holds it, until no message from it or from below it can overtake a cause.
     """
 
@@ -216,7 +231,7 @@ class RoutedLoCaMu(LoCaMu):
         return self._parent_of(self._path)
 
     def _parent_of(self, path: str) -> ProcessId:
-        """Return the parent of the node at `path`, or an empty name if that position is vacant or not near."""
+        """Return the parent of the node at `path`, or an empty name if it is neither this node nor a neighbour."""
         above = parent(path)
         if above == self._path:
             return self._port.name
@@ -230,7 +245,7 @@ class RoutedLoCaMu(LoCaMu):
         return route.phase == "carrier" or not parent(self._path)
 
     def _is_on_the_way(self, path: str, row: Row) -> bool:
-        """Whether the node at `path` gets the stream `row` unsubscribed, since it is flooded or goes to the root."""
+        """Whether the node at `path` gets the stream `row` unsubscribed: by flooding, or on its way to the root."""
         origin, topic = row
         if not is_routed(topic):
             return hops_to_scope(path, topic) <= self._neighbourhood.reach
@@ -251,7 +266,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer not in self.routes.overdue or self.routes.overdue[peer] <= self.routes.greeted[peer]
 
     def _is_orphan(self, path: str, above: ProcessId) -> bool:
-        """Whether the parent `above` of the node at `path` is gone, and may have granted it topics unannounced."""
+        """Whether the node at `path` has lost its parent `above`, which may have sent it topics without notice."""
         near = self._neighbourhood.view.near
         if above in near or above in {"", self._port.name}:
             return False
@@ -272,7 +287,7 @@ class RoutedLoCaMu(LoCaMu):
         return peer in route.named or self._is_unanswered(peer, route) or not self._has_announced(peer, path)
 
     def _unsure_of(self, topic: str) -> set[ProcessId]:
-        """Return the near nodes whose progress reports on `topic` are unreliable, in time linear in their number."""
+        """Return the neighbours whose progress reports on `topic` are unreliable, in time linear in their number."""
         if not is_routed(topic):
             return set()
         cache = self._recipients
@@ -305,14 +320,14 @@ class RoutedLoCaMu(LoCaMu):
 
     @override
     def _confirmed(self, row: Row, survey: Survey) -> int:
-        # While the tree has no root, buffer the messages that travel to the root for its replacement. Any other new
-        # node copies the state of an ancestor, which has all dropped messages.
+        # While the tree has no root, keep the messages that travel to the root, since the next root needs them. Any
+        # other new node copies the state of an ancestor, which already has every message that this node drops.
         if self._is_root_vacant and is_routed(row[1]) and self._is_on_the_way(self._path, row):
             return 0
         return 0 if self._has_unsure(row[1], survey) else super()._confirmed(row, survey)
 
     def _has_unsure(self, topic: str, survey: Survey) -> bool:
-        """Whether a near node's progress in `topic` is unknown, and no ancestor acknowledges on that node's behalf."""
+        """Whether a neighbour's progress in `topic` is unknown, and no ancestor acknowledges on its behalf."""
         return not self._unsure_of(topic) <= survey.vouchers.keys()
 
     @property
@@ -331,11 +346,11 @@ class RoutedLoCaMu(LoCaMu):
         return super()._nobody_keeps(row, survey)
 
     def _needs_tombstone(self, path: str, topic: str) -> bool:
-        """Whether messages of `topic` from a departed node at `path` have yet to arrive, so its placeholder stays."""
+        """Whether messages of `topic` from the departed node at `path` have yet to arrive, so its tombstone stays."""
         return self._lacks_reported(path, topic)
 
     def _in_exchange(self) -> list[ProcessId]:
-        """Return the near nodes that were sent a first progress report. Others get all routes with their first one."""
+        """Return the neighbours that were sent a progress report. The others get all routes with their first report."""
         return [peer for peer, link in self.log.links.items() if link.shown is not None]
 
     # ------------------------------------------------------------------ frames
@@ -384,7 +399,7 @@ class RoutedLoCaMu(LoCaMu):
     def unrepeated(self, copy: Copy) -> Copy | None:
         """Return the part of `copy` that this node had not received before it last left the topic, or `None`."""
         suffix, counter = self.routes.dropped.get(copy.row, (None, 0))
-        # A later node with this name has another suffix, and numbers its messages from 1.
+        # A later origin with the same name has another id suffix, and numbers its messages from 1 again.
         if not counter or suffix != copy.suffix:
             return copy
         if copy.counter <= counter:
@@ -420,8 +435,8 @@ class RoutedLoCaMu(LoCaMu):
                 self._greet(self._in_exchange(), topic, route)
             case Named(_, term, child) if child in self.log.links and term > routes.greeted.get(child, 0):
                 if self._voucher(child):
-                    # The announced node may never contact this node. Record only the number of its topic grant, or a
-                    # route would stay for each topic that it has ever received.
+                    # The announced child may never contact this node. Record only the sequence number of its approved
+                    # topic request, or a route would stay for each topic that the child has ever received.
                     routes.overdue[child] = max(term, routes.overdue.get(child, 0))
                 else:
                     route.named[child] = term
@@ -465,7 +480,7 @@ class RoutedLoCaMu(LoCaMu):
             self.serve(peer)
 
     def _serve_topic_from_start(self, peer: ProcessId, topic: str) -> None:
-        """Send `peer` the messages of `topic` that were not sent to it, or that it ignored while joining the topic."""
+        """Send `peer` the messages of `topic` that it lacks, including any that it ignored while subscribing."""
         if not self._neighbourhood.view.stage:
             self._serve_from_start(peer)  # A journal of release 0.4.0 must replay to the frames that it first produced.
             return
@@ -495,7 +510,7 @@ class RoutedLoCaMu(LoCaMu):
             self._tell_routes(peer)
 
     def _tell_routes(self, peer: ProcessId) -> None:
-        """Tell a new near node which topics this node and its children receive, and which this node has requested."""
+        """Tell a new neighbour which topics this node and its children receive, and which this node has requested."""
         around = self._neighbourhood
         is_parent = peer == self._parent
         children = [child for child, _ in around.close_to(around.view.near[peer].path, around.children)]
@@ -515,7 +530,7 @@ class RoutedLoCaMu(LoCaMu):
     # ------------------------------------------------------------------ becoming a carrier, and ceasing to be one
 
     def _settle(self, topic: str) -> None:
-        """Advance the routing of `topic`: grant waiting requests, complete a subscription, request it, or leave it."""
+        """Advance the routing of `topic`: approve children's requests, complete a subscription, or join or leave it."""
         self._recipients.clear()
         self._review.below = None
         route = self.routes.topics[topic]
@@ -576,9 +591,10 @@ class RoutedLoCaMu(LoCaMu):
         self.inherit(rows)
 
     def _end_fences(self) -> None:
-        """With f = 0, disable the rule that ignores a peer's messages until it answers, once all have answered."""
-        # Each stream arrives over one link, so ignoring its messages would only let other topics overtake it. But if a
-        # message was already ignored, the rule must stay on until that message has been sent again.
+        """With f = 0, stop ignoring messages from peers that owe an acknowledgement (`Open`), once no peer owes one."""
+        # Each stream arrives over one link, so ignoring a peer's messages until it acknowledges this node's topic would
+        # only let other topics overtake them. But if a message was already ignored, keep ignoring until that message
+        # has been sent again.
         self.routes.has_fences = any(each.unopened for each in self.routes.topics.values())
 
     def _greet(self, peers: list[ProcessId], topic: str, route: Route) -> None:
@@ -591,7 +607,7 @@ class RoutedLoCaMu(LoCaMu):
         self._port.send(peers, Carry(topic, route.term))
 
     def _has_all_from_below(self, topic: str) -> bool:
-        """Whether this node has every message of `topic` from its own subtree that a near node still buffers."""
+        """Whether this node has every message of `topic` from its own subtree that a neighbour still buffers."""
         links = self.log.links
         for peer in links:
             # An unreachable node that has no link to this node's children can have messages from this subtree only
@@ -603,11 +619,11 @@ class RoutedLoCaMu(LoCaMu):
         return not self._lacks_reported(self._path, topic)
 
     def _reports_predecessor(self, voucher: ProcessId, topic: str) -> bool:
-        """Whether the ancestor `voucher` still reports that a node that this node replaced may have left messages."""
+        """Whether the ancestor `voucher` reports that this node's predecessor may have left messages of `topic`."""
         return _tombstone(self._path, topic) in (self.log.links[voucher].told or ())
 
     def _lacks_reported(self, path: str, topic: str) -> bool:
-        """Whether a near node has reported a buffered message from the subtree at `path` that this node lacks."""
+        """Whether a neighbour has reported a buffered message from the subtree at `path` that this node lacks."""
         for link in self.log.links.values():
             for row in self._index.of(topic):
                 counter, keeps = (link.told or {}).get(row, UNKNOWN)
@@ -716,8 +732,8 @@ class RoutedLoCaMu(LoCaMu):
             route.carriers.pop(peer, None)
             route.unopened.pop(peer, None)
             route.named.pop(peer, None)
-            # The departed node's children may receive any topic until they have announced their topics themselves, so
-            # their entries are not needed.
+            # The departed node's children count as receiving every topic until they list their topics themselves, so
+            # the departed node's announcements about them are not needed.
             route.named = {each: term for each, term in route.named.items() if parent(near[each].path) != path}
             route.waiting = [child for child in route.waiting if child != peer]
             if route.lender == peer:
@@ -727,12 +743,12 @@ class RoutedLoCaMu(LoCaMu):
             self._settle(topic)
 
     def _regreet(self, topic: str, route: Route, path: str) -> None:
-        """Ask the near nodes for the messages of the departed node at `path`, and keep a placeholder meanwhile."""
+        """Ask the neighbours for the messages of the departed node at `path`, and keep a tombstone meanwhile."""
         is_root = route.phase != "carrier"
         self.inherit([(*_tombstone(path, topic), 1)])
         self._greet(self._in_exchange(), topic, route)
         if is_root:
-            # The root receives every topic anyway, so tell the near nodes to keep no route for it.
+            # The root receives every topic anyway, so tell its neighbours to keep no routing entry for the root.
             self._port.send(self._in_exchange(), Quit(topic))
 
     @override
@@ -807,7 +823,7 @@ class RoutedLoCaMu(LoCaMu):
 
     @override
     def release(self, peer: ProcessId) -> tuple[tuple[str, str, int], ...]:
-        """Send `peer` the whole backlog wrapped in `Handed`, which it cannot ignore. It filters the topics itself."""
+        """Send `peer` all buffered messages wrapped in `Handed`, so that it ignores none. `peer` filters by topic."""
         self._hand(peer, self.log.kept.values())
         self._port.send((peer,), Bridge(tuple((*row, counter) for row, counter in self.log.seen.items())))
         return ()
@@ -828,8 +844,8 @@ class RoutedLoCaMu(LoCaMu):
 def _tombstone(path: str, topic: str) -> Row:
     """Return the placeholder stream that stands for the unknown messages of a departed node at `path`.
 
-    The stream has no origin and no messages, and is reported and forgotten like any other. So it lasts until all near
-    nodes have answered, and the messages that they keep from that position have arrived.
+    The stream has no origin and no messages, and is reported and forgotten like any other. So it lasts until all
+    neighbours have answered, and the messages that they keep from that position have arrived.
     """
     return (f"{path}{PATH_END}", topic)
 

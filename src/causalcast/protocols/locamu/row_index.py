@@ -9,7 +9,7 @@ from causalcast.protocols.locamu.messages import Row
 
 
 class RowIndex:
-    """By topic, the message streams that a node has seen, has reported, or was told that a near node keeps.
+    """By topic, the message streams that a node has seen, has reported, or was told that a neighbour keeps.
 
     The index may list further streams, and is not stored. It is ordered by origin, so a replay is deterministic.
     """
@@ -29,7 +29,7 @@ class RowIndex:
         return [(origin, topic) for origin in sorted(self._origins.get(topic, ()))]
 
     def rebuild(self, log: TreeLog) -> None:
-        """Rebuild the index so that it lists exactly the message streams of `log`. O(streams x near nodes)."""
+        """Rebuild the index so that it lists exactly the message streams of `log`. O(streams x neighbours)."""
         rows = set(log.seen)
         for link in log.links.values():
             rows.update(link.shown or ())

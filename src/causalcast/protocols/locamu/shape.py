@@ -18,7 +18,10 @@ HERE: Final = "@."
 UP: Final = "@.."
 """The topic that only its publisher's ancestors receive. No node has the path `..`, so it cannot name a subtree."""
 LABELLED: Final = "@/"
-"""The prefix of the topic of a broadcast with a label, see `labels`. It cannot name a subtree, as it has a slash."""
+"""The start of a topic that holds a label (a broadcast's routing key), see `labels`.
+
+It cannot name a subtree, as it has a slash.
+"""
 
 
 def parent(path: Path) -> Path:

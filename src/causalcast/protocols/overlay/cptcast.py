@@ -100,7 +100,7 @@ class Announce(WireMessage, frozen=True, array_like=True, gc=False, omit_default
     origin: str
     counter: int
     counts: tuple[tuple[str, int], ...] = ()
-    """By origin, the sequence number up to which the sender has further messages, which need no answer."""
+    """By origin, the sequence number up to which the sender has further messages. They need no acknowledgement."""
 
 
 class Graft(WireMessage, frozen=True, array_like=True, gc=False, tag=134):
@@ -170,7 +170,7 @@ class CPTCast(PRC):
         self._grafted: dict[MessageId, list[ProcessId]] = {}
         """For each message that was announced and has not arrived, the announcers that were asked for it."""
         self._stuck: dict[ProcessId, WireMessage] | None = None
-        """The first message of each blocked link when the check for stuck links was scheduled; `None` if it is not."""
+        """The message that each blocked link was waiting on when the check for stuck links was scheduled, or `None`."""
         self._batch: Callable[[ProcessId, Sequence[MessageId]], None] | None = None
 
     def batch_acks(self, send: Callable[[ProcessId, Sequence[MessageId]], None]) -> None:
@@ -329,7 +329,7 @@ class CPTCast(PRC):
             self._port.send((sender,), Ack(*name))
 
     def _has_all(self, sender: ProcessId, counts: dict[ProcessId, int]) -> None:
-        """Dequeue and acknowledge the queued messages that `sender` has by its `counts`, except the announced first."""
+        """Dequeue and acknowledge the messages that `sender` has according to `counts`, except the queue's head."""
         queue = self._waiting.get(sender, {})
         names = [name for name in islice(queue, 1, None) if type(name) is tuple and name[1] <= counts.get(name[0], 0)]
         self._dequeue(sender, queue, names)
@@ -431,7 +431,8 @@ class CPTCast(PRC):
                 self._has(sender, head)  # type: ignore[arg-type] # the queue's head is a message id
         expected = self._expected if sender in self._in else {}
         for name in names:
-            # Stop expecting the message from `sender`. This inlines `_came`, to save a call for each message.
+            # Stop expecting a duplicate of the message from `sender`. This inlines `_came`, to save a call for each
+            # message.
             if (links := expected.get(name)) is not None and sender in links:
                 links.remove(sender)
                 if not links:

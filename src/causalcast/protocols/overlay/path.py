@@ -63,7 +63,7 @@ class Path(Ordering):
         self._sent = 0
         self._roster = Roster((), group=membership.group)
         self.rosters: Mapping[ProcessId, Roster] = {}
-        """By origin, the `RunRoster` for its tags. A host sets this if two processes can have the same name."""
+        """By origin, the `RunRoster` for its messages' tags. A host sets this if two processes can share a name."""
 
     @override
     def start(self) -> None:

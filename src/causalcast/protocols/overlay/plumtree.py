@@ -166,8 +166,8 @@ class Plumtree(Dissemination):
                 continue
             announcers = self._missing.get(name)
             if self._pruning is not None and sender in self._eager and len(messages) == 1:
-                # Request the message immediately only if it was announced alone. A long list is a backlog that several
-                # peers offer to a new neighbour, and most of it is already in flight.
+                # Request the message immediately only if the announcement lists no other. A long list is a backlog that
+                # several peers offer to a new neighbour, and most of its messages are already in flight.
                 self._missing[name] = [sender, *(peer for peer in announcers or () if peer != sender)]
                 self._ask_for(name)
             elif announcers is None:

@@ -67,13 +67,13 @@ class Ack(WireMessage, frozen=True, array_like=True, gc=False, tag=132):
 
 
 class Incoming(msgspec.Struct, eq=False, gc=False):
-    """An incoming link that is not safe yet. `number` is that of the opener's attempt."""
+    """An incoming link that does not preserve causal order yet. `number` identifies the peer's handshake attempt."""
 
     number: int
     before: dict[tuple[str, int], None] = {}
     """The ids of the messages delivered between steps one and three of a link's handshake (the paper's B_alpha)."""
     since: dict[tuple[str, int], None] | None = None
-    """The ids of the messages that the new link will bring again (the paper's B_pi).
+    """The ids of the messages that the new link will deliver again as duplicates (the paper's B_pi).
 
     They were delivered here after the handshake's third step (PI), or after this process sent its message counts.
     """
@@ -282,7 +282,7 @@ class PRC(SafeLinks):
             self._along(Along("rho", number, opener, message.path[::-1]))
 
     def _at_opener(self, message: Along) -> None:
-        """Advance an outgoing link's handshake: start to buffer messages after beta, and send the buffer after rho."""
+        """Advance an outgoing link's handshake: buffer messages from step two (beta), and send them at four (rho)."""
         peer = message.path[0]
         opening = self._opening.get(peer)
         if opening is None or opening.number != message.number:
@@ -299,7 +299,7 @@ class PRC(SafeLinks):
         self._send_earlier(peer, messages)
 
     def _begins(self, sender: ProcessId, number: int, burst: int) -> None:
-        """Start to use the link from `sender`, and expect it to repeat the messages delivered late in its handshake."""
+        """Start to use the link from `sender`, and expect duplicates of the messages delivered during its handshake."""
         incoming = self._incoming.get(sender)
         if incoming is None or incoming.number != number or incoming.since is None:
             return

@@ -74,7 +74,7 @@ class Pruning:
         return True
 
     def any_leads(self, names: Sequence[MessageId]) -> bool:
-        """Record the new messages `names`, and return whether one becomes the message whose duplicates prune."""
+        """Record the new messages `names`, and return whether one is elected, so that its duplicates prune the tree."""
         digests = [blake2b(f"{origin}:{counter}".encode(), digest_size=8).digest() for origin, counter in names]
         return self.leads(names[digests.index(min(digests))])
 

@@ -68,7 +68,7 @@ ASK_NS: Final = 5_000_000_000
 GAP_NS: Final = 1_000_000_000
 """The pause before a neighbour that lacks messages no longer kept here is asked for its counts again."""
 GAP_ASKS: Final = 2
-"""The number of consecutive answers without progress after which a neighbour is told to skip its gaps."""
+"""The number of consecutive answers without progress after which a neighbour is told to skip the messages it lacks."""
 
 MAX_WAYS: Final = 3
 """The most handshakes over routes of safe links (MAX_DISCOVERIES), before the peer is asked for its counts."""
@@ -93,7 +93,7 @@ class Rows(Protocol):
         """Return the message counts that `peer` has sent in a state transfer, where they exceed the archived ones."""
 
     def prepare(self, peer: ProcessId) -> bool:
-        """Start the state transfer to `peer` when its turn comes, and return whether `finish` may be called."""
+        """Start the state transfer to `peer` once it is next in the queue. Return whether `finish` may be called."""
 
     def finish(self, peer: ProcessId) -> None:
         """Send the last changes of the state transfer, so that `peer` has the state exactly as it is now."""
@@ -138,7 +138,7 @@ class State(WireMessage, frozen=True, array_like=True, gc=False, tag=120):
 
 
 class Past(WireMessage, frozen=True, array_like=True, gc=False, tag=129):
-    """A message from before a join, which the joiner keeps in case another member lacks it."""
+    """A message that predates the receiver's join, which the receiver keeps for retransmission to other members."""
 
     message: PathMessage | LabelledMessage
 
@@ -186,11 +186,11 @@ class HaveSummary(WireMessage, frozen=True, array_like=True, gc=False, tag=215):
     counts: tuple[tuple[str, int], ...]
     digest: int
     messages: int
-    """The sum of the unlisted message counts. With `digest`, it forms their `ArchiveSummary`."""
+    """The sum of the message counts of the origins that `counts` omits. With `digest`, it forms an `ArchiveSummary`."""
 
 
 class Skip(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=125):
-    """The messages up to these counts are lost, and the receiver is to count them as delivered."""
+    """Tells the receiver that each origin's messages up to `counts` are lost, and are to be counted as delivered."""
 
     counts: tuple[tuple[str, int], ...]
     rows: bytes = b""
@@ -203,7 +203,7 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     route: tuple[ProcessId, ...]
     """The route to the new neighbour through other members, as the membership layer reported it."""
     number: int = 0
-    """The number of the present attempt. A message with another number belongs to an abandoned attempt."""
+    """The number of the link's current handshake attempt. A message with another number is from an abandoned one."""
     attempts: int = 0
     under_way: bool = False
     """Whether the current attempt to make the link safe has found a route, and has sent its handshake along it."""
@@ -216,7 +216,7 @@ class Opening(msgspec.Struct, eq=False, gc=False):
     is_asked: bool = False
     """Whether the current attempt has asked the peer for its message counts, and has no answer yet."""
     is_asked_about: bool = False
-    """Whether the current attempt has already asked the peer for the counts of specific origins (`AskAbout`)."""
+    """Whether the link's current handshake has asked the peer for specific origins' message counts (`AskAbout`)."""
 
 
 class SafeLinks(Dissemination):
@@ -284,7 +284,10 @@ class SafeLinks(Dissemination):
     # ------------------------------------------------------------------ what a host on sockets adds
 
     def carry(self, rows: Rows) -> None:
-        """Attach a replicated state, before `start`. Its message counts describe it, so no origin is forgotten."""
+        """Attach the application's replicated state, before `start`.
+
+        The message counts say which messages the state reflects, so no origin is forgotten from now on.
+        """
         self._rows = rows
         self._ledger = ArchivingLedger(self._retention, rows.archive)
 
@@ -398,13 +401,13 @@ class SafeLinks(Dissemination):
         self._port.send((peer,), message)
 
     def _will_receive(self, peer: ProcessId, number: int) -> None:
-        """Prepare for a link from `peer`, which is now sent this process's counts and will send all later messages."""
+        """Prepare for a link from `peer`, which will send all messages beyond the counts that it is now told."""
 
     def _skipped(self, sender: ProcessId, end_of: Callable[[ProcessId], int]) -> None:
         """Record that each origin's messages up to `end_of(origin)` were skipped, so none is expected from `sender`."""
 
     def _at_once(self, peer: ProcessId) -> None:
-        """Mark the links to and from `peer` as safe without a handshake, because one of the two has no messages yet."""
+        """Mark the links to and from `peer` as causally safe at once, because one of their ends has no messages yet."""
 
     def _catch_up(
         self, peer: ProcessId, number: int, messages: list[PathMessage], counts: tuple[tuple[str, int], ...]
@@ -717,7 +720,8 @@ class SafeLinks(Dissemination):
         elif (rest := ledger.archive.summary(without=answer.counts)).digest == answer.digest:
             self._send_lacking(sender, opening, ledger.completed(answer.counts))
         elif not opening.is_asked_about and (unlisted := ledger.listed().keys() - dict(answer.counts).keys()):
-            # Origins become dormant at different times, so the peer may merely have archived the unlisted ones earlier.
+            # An origin's message count is archived at different times at different members, so the peer may merely have
+            # archived the origins that its answer omits.
             opening.is_asked_about = True
             opening.is_asked = True
             self._port.set_timer(ASK_NS, (LINK_TIMER, sender))
@@ -726,7 +730,7 @@ class SafeLinks(Dissemination):
             self._reconcile_archives(sender, opening, is_giver=rest.messages >= answer.messages)
 
     def _reconcile_archives(self, peer: ProcessId, opening: Opening, *, is_giver: bool) -> None:
-        """Send `peer` the replicated state, or await its state, because their archived message counts differ."""
+        """Send `peer` the replicated state, or await the peer's, because their archived message counts differ."""
         assert self._rows is not None
         opening.gaps = ()
         opening.stalls += 1
@@ -736,13 +740,14 @@ class SafeLinks(Dissemination):
             opening.stalls = 0
             self._rows.finish(peer)
             self._port.send((peer,), Skip(self._ledger.counts()))
-            # Ask again immediately, while the messages that follow the transferred state are still kept.
+            # Ask for the peer's message counts again immediately, while the messages that follow the transferred state
+            # are still kept.
             self._ask_again(peer, opening, after_ns=0)
             return
         self._ask_again(peer, opening, after_ns=GAP_NS)
 
     def _ask_again(self, peer: ProcessId, opening: Opening, *, after_ns: int) -> None:
-        opening.attempts -= 1  # an attempt that was answered has not failed
+        opening.attempts -= 1  # a handshake attempt that the peer has answered does not count as failed
         self._port.set_timer(after_ns, (LINK_TIMER, peer))
 
     def _send_lacking(self, sender: ProcessId, opening: Opening, counts: tuple[tuple[str, int], ...]) -> None:

@@ -27,7 +27,7 @@ from causalcast.protocols.overlay.membership.partial_view import without_loops
 from causalcast.protocols.port import Port, WireMessage
 
 FEW_ORIGINS: Final = 1_000
-"""The fewest active origins for which a route search is cheaper than asking the new neighbour for its counts."""
+"""The fewest active origins for which a route search costs less than asking a new neighbour for its message counts."""
 
 REACH: Final = 250
 """The approximate number of processes that each end of a route search reaches."""

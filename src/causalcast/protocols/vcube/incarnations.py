@@ -26,7 +26,10 @@ def column_of(slot: int, epoch: int) -> int:
 
 
 def first_notice(epoch: int) -> int:
-    """Return the number from which the incarnation `epoch` counts its subscription notices, above earlier ones'."""
+    """Return the sequence number at which the incarnation `epoch` starts numbering its subscription notices.
+
+    It is above the numbers of the member's earlier incarnations.
+    """
     return epoch >> SUFFIX_BITS << NOTICE_BITS
 
 

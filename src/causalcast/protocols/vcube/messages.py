@@ -27,7 +27,7 @@ BYTES_PER_PUBLICATION: Final = 512
 """The approximate memory that a publication takes in addition to its payload."""
 
 NUMBER_LIMIT: Final = 1 << 63
-"""The exclusive upper bound of counters and notice numbers."""
+"""The exclusive upper bound of the sequence numbers of publications and subscription notices."""
 
 UNASKED: Final = NUMBER_LIMIT - 1
 """A reserved number that marks an unsolicited `Aware` message, which invites a request for missed publications."""
@@ -93,12 +93,12 @@ class Publication(BroadcastMessage, frozen=True, array_like=True, gc=True, dict=
 
     @cached_property
     def later_ones(self) -> tuple[int, ...]:
-        """The counters of the direct dependencies that are not an initial member's first publication."""
+        """The counters of the publication's direct dependencies, except any initial member's first publication."""
         return tuple([counter for column, counter in self.pairs if counter != 1 or column > SLOT_MASK])
 
     @cached_property
     def look_up(self) -> Callable[[Mapping[int, int]], tuple[int, ...]]:
-        """A function that picks, from counters by publisher, the ones to compare with the dependencies `later_ones`."""
+        """A function that selects, from the delivered counters by publisher, the ones to compare with `later_ones`."""
         named = [column for column, counter in self.pairs if counter != 1 or column > SLOT_MASK]
         if len(named) > 1:
             return cast("Callable[[Mapping[int, int]], tuple[int, ...]]", itemgetter(*named))
@@ -138,7 +138,7 @@ class Notice(WireMessage, frozen=True, array_like=True, gc=False, tag=44):
     origin: str
     topic: str
     number: int
-    """The origin's sequence number for the notice. It identifies the broadcast, and orders subscription changes."""
+    """The origin's sequence number for this subscription notice. It identifies the broadcast, and orders notices."""
     missing: tuple[int, ...]
     """In a query for counters (ASK), the slots of the members that may not know that the origin subscribes.
 
@@ -215,7 +215,7 @@ class Aware(WireMessage, frozen=True, array_like=True, gc=False, tag=56):
 
     topic: str
     change: int
-    """The subscription change number in the request that is answered, or `UNASKED` for an unsolicited message."""
+    """The subscription's sequence number in the request that this message answers, or `UNASKED` if there was none."""
     lost: tuple[int, ...]
     """The counter up to which the subscriber must skip each publisher, as flattened (key, counter) pairs.
 
@@ -234,7 +234,7 @@ class Missed(WireMessage, frozen=True, array_like=True, gc=False, tag=57):
 
 
 def slot_of(origin: str, roster: Roster) -> int:
-    """The slot of a member; raises `ProtocolViolationError` for a non-member."""
+    """The roster index of a member; raises `ProtocolViolationError` for a non-member."""
     slot = roster.slots.get(origin)
     if slot is None:
         raise ProtocolViolationError(f"{origin!r} is not a member of this group")
@@ -264,7 +264,7 @@ def check_number(*numbers: int) -> None:
 
 
 def check_slots(slots: tuple[int, ...], roster: Roster) -> None:
-    """Raise `ProtocolViolationError` if any of `slots` belongs to no member."""
+    """Raise `ProtocolViolationError` if any of the roster indexes `slots` belongs to no member."""
     if slots and not 0 <= min(slots) <= max(slots) < len(roster):
         raise ProtocolViolationError(f"{slots} are no slots of {len(roster)} members")
 
@@ -295,7 +295,7 @@ class PublicationKeys(NamedTuple):
 
     roster: Roster
     column: int
-    """The integer that identifies the publisher's incarnation: its suffix and its slot."""
+    """The integer that identifies the publisher's incarnation, made of its id suffix and its index in the roster."""
     dot: tuple[int, int]
     """The publisher's integer key (column) and the publication's counter, which together identify the publication."""
     key: tuple[int, int, int, str]
@@ -375,7 +375,7 @@ def check_ack(ack: Ack, roster: Roster) -> int:
 
 
 def gather(found: dict[int, int], ack: Ack) -> None:
-    """Merge the answers in `ack` into `found`. The later subscription change or the higher counter wins."""
+    """Merge the members' answers in `ack` into `found`, keeping the latest subscription state or highest counter."""
     numbers = ack.found
     if ack.kind == SUB:
         for index in range(0, len(numbers), 3):

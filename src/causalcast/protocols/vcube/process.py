@@ -75,7 +75,7 @@ class TopicOrdering:
         return 0
 
     def words(self) -> int:
-        """Words of metadata in memory now."""
+        """The number of machine words of protocol metadata that this process holds in memory."""
         return self.topics.words()
 
     def entries(self, message: BroadcastMessage) -> int:

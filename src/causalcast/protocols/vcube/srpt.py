@@ -210,7 +210,7 @@ class SRPT(Dissemination):
         return view
 
     def _broker(self, slot: int) -> int:
-        """Return the slot of the tree node that acts as the broker of the process `slot`."""
+        """Return the roster index of the tree node that acts as the broker of the process at the index `slot`."""
         return slot if slot < self.nodes else (slot - self.nodes) % self.nodes
 
     def _served_by(self, node: int) -> int:

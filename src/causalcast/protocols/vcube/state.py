@@ -149,7 +149,7 @@ class TopicState(StoredAttributes, array_like=True):
 
 
 class PubSubState[M](StoredAttributes, array_like=True):
-    """The stored form of a `VCubePS` and its parts."""
+    """The snapshot form of a VCube-PS process (`VCubePS`) and its components."""
 
     waves: list[WaveState[M]]
     topics: list[TopicState]

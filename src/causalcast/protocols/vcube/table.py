@@ -96,6 +96,6 @@ class TopicTable:
         self.agenda.remove(topic)
 
     def clear(self) -> None:
-        """Drop the topics that are in use."""
+        """Drop the state of all topics that are in use, and their schedule of periodic checks."""
         self.topics.clear()
         self.agenda = Agenda()

@@ -26,7 +26,7 @@ type Operation = Publication | int
 """A queued request of the application: a publication, a subscribe (SUB) or an unsubscribe (UNS)."""
 
 RETAINED: Final = 1_024
-"""How many of a topic's latest publications a process keeps, for subscribers that it learns of late."""
+"""How many of a topic's latest publications a process keeps for retransmission to subscribers that missed them."""
 
 _SHORT_BARRIER: Final = 8
 """The most entries for which a loop over a causal barrier is cheaper than building a publication's indexes."""
@@ -93,7 +93,7 @@ class PubSubTopic:
     )
 
     def __init__(self, name: str, view: int | None = None) -> None:  # noqa: PLR0915 one statement for each field
-        """Create the topic. With a `view`, the process subscribes from the start, together with that set of members."""
+        """Create the topic. If the bit set of subscribers `view` is given, this process subscribes from the start."""
         self.name = name
         self.stage = Stage.OUT if view is None else Stage.IN
         self.view = view or 0
@@ -103,7 +103,7 @@ class PubSubTopic:
         self.member = view is not None
         """Whether this process's last announced change was a subscription, and not an unsubscription."""
         self.changes: dict[int, int] = {}
-        """By slot, the number of the last known change of that member's subscription."""
+        """By member's roster index, the sequence number of its last known subscribe or unsubscribe."""
         self.change = 0
         """The number of the last change of this process's own subscription."""
         self.repair = Repair()
@@ -115,7 +115,7 @@ class PubSubTopic:
         self._begun = 0
         """The bit set of the initial members with a delivered publication, to check many dependencies in one step."""
         self.kept: dict[int, Publication] = {}
-        """Each publisher's latest batch. Its earlier batches have reached everyone, or it would not have sent this."""
+        """Each publisher's latest batch. A publisher sends a batch only once its previous one has reached everyone."""
         self.fingerprints: dict[int, tuple[int, bytes]] = {}
         """By publisher, a digest of its latest batch after that batch was dropped, to detect reused numbers."""
         self.retained: list[Publication] = []
@@ -130,20 +130,20 @@ class PubSubTopic:
         self.retained_in: list[int] = []
         """The period in which each retained batch arrived, for expiry. Batches of the current period have no entry."""
         self.unretained: dict[int, tuple[int, int]] = {}
-        """By publisher whose latest batch has left the retransmission buffer: its counter, and the period of that."""
+        """For each publisher whose latest batch was dropped from the buffer: that batch's counter, and the period."""
         self.left_for = 0
         """How many periods have ended since this process unsubscribed from the topic."""
         self.forgotten = Counters()
         """By publisher, the counter of the last publication that was dropped from the retransmission buffer."""
         self.unsendable: dict[int, int] = {}
-        """By publisher, the highest counter that this process has skipped, or that a dropped publication depends on."""
+        """By publisher, the highest counter of a publication that was skipped here, or a dropped one depends on."""
         self.unaware: dict[int, int] = {}
         """By subscriber slot, the bit set of the members that may not know of its subscription.
 
         The subscription did not wait for these members. They are sent publications, but not relied on to forward them.
         """
         self.untold = 0
-        """The members that have learnt of this process's subscription since its last query listed them as unaware."""
+        """The members that this process's last query listed as unaware of its subscription, and that know of it now."""
         self.bypassed = 0
         """The members whose acknowledgement this process did not wait for in its latest own broadcast.
 
@@ -159,9 +159,9 @@ class PubSubTopic:
         self._taken: list[Tag] = []
         """The tags of consumed publications not yet merged into the causal barrier, at most about one per member."""
         self.waiting: dict[tuple[int, int], list[Publication]] = {}
-        """By the column and counter of a missing cause, the publications that wait for it."""
+        """By the publisher key and counter of a missing cause, the publications that wait for it."""
         self.waits: set[tuple[int, int]] = set()
-        """The publisher column and counter of each publication that waits for a cause."""
+        """The publisher key and counter of each publication that waits for a cause."""
         self.aside: dict[tuple[int, int], dict[tuple[int, int], Publication]] = {}
         """By a missing cause that no member seems to have, the publications that wait for it.
 
@@ -170,7 +170,7 @@ class PubSubTopic:
         self.early: dict[tuple[int, int], Publication] = {}
         """The publications that arrived before this process's subscription was complete."""
         self.joining: dict[int, dict[int, int]] = {}
-        """By slot of a member whose subscription is in progress, the counters delivered here since it began."""
+        """For each member that is subscribing, the counters by publisher delivered here since that member began."""
         self.queue: deque[Operation] = deque()
         self.busy = False
         """Whether an own broadcast to this topic is unacknowledged, so that the next one must wait."""
@@ -228,7 +228,7 @@ class PubSubTopic:
         return neighbours | former | self.view & ~self.relied_on(membership)
 
     def not_reached(self, slot: int, members: int) -> None:
-        """Record that `members` may not know that `slot` subscribes."""
+        """Record that `members` may not know of the subscription of the member at the roster index `slot`."""
         self.unaware.pop(slot, None)
         if members:
             self.unaware[slot] = members
@@ -265,7 +265,7 @@ class PubSubTopic:
         return relied_on
 
     def firsts(self, membership: VCube) -> tuple[int, ...]:
-        """Return, for each cluster of this process, the first subscriber that is relied on to forward, or -1."""
+        """Return, for each hypercube cluster, the first subscriber that is relied on to forward messages, or -1."""
         if self._firsts is None or self._firsts_of != membership.correct:
             self._firsts_of = membership.correct
             self._firsts = membership.firsts(self.view & self.relied_on(membership) if self.unaware else self.view)
@@ -304,7 +304,7 @@ class PubSubTopic:
         return not (self.waiting or self.waits or self.aside or self.joining or self.unaware)
 
     def reach(self, column: int, counter: int) -> None:
-        """Record that the publisher `column` is delivered up to `counter`, or that this predates the subscription."""
+        """Record that the publications of `column` up to `counter` are delivered, or predate the subscription."""
         self.last[column] = counter
         if column <= SLOT_MASK:
             self._begun |= 1 << column
@@ -495,7 +495,7 @@ class PubSubTopic:
     # ------------------------------------------------------------------ what is published
 
     def taken(self, tag: Tag) -> None:
-        """Record that the application has consumed `tag`, so that its next publications depend on it (line 94)."""
+        """Record that the application has consumed `tag`, on which its next publications depend (paper, line 94)."""
         taken = self._taken
         taken.append(tag)
         if len(taken) > len(self.last) + _SHORT_BARRIER:

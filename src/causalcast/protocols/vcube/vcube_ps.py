@@ -175,7 +175,7 @@ class VCubePS(Dissemination):
         self.tally = PubSubTally(self.waves.sent)
         self._notices = 0
         self._asked: dict[int, int] = {}
-        """By member slot, the number of its last answered query. A repeated subscription below it is obsolete."""
+        """By member, the sequence number of its last answered query (ASK). Its earlier subscriptions are obsolete."""
         self._running = False
         self.table = TopicTable(self, membership)
         self.retention = Retention(self, membership)
@@ -483,7 +483,7 @@ class VCubePS(Dissemination):
         self._next(topic)
 
     def _complete(self, topic: PubSubTopic, wave: Wave) -> None:
-        """Complete the subscription, and deliver the publications that arrived early and do not predate it."""
+        """Complete the subscription, and deliver the publications that arrived during it, unless they predate it."""
         roster = self._membership.roster
         for publication in (wave.waiting or {}).values():
             topic.early.setdefault(check_publication(publication, roster).dot, publication)
@@ -585,8 +585,9 @@ class VCubePS(Dissemination):
         """Record that the member `slot` subscribes, and add this process's own subscription state to `found`."""
         if topic.viewing:
             topic.changed(slot, number, True)
-        # A publisher's earlier incarnation cannot answer the subscriber's query. So with `repairs`, each member answers
-        # with all its delivery counters, and needs no record of the deliveries since the subscription began.
+        # A publisher's earlier incarnation cannot answer a new subscriber's query for counters. So when the repair of
+        # lost publications is on, each member answers with all its delivery counters, and needs no record of the
+        # deliveries since the subscription began.
         if not self.repairer.is_on and number > self._asked.get(slot, 0) and self._membership.correct >> slot & 1:
             topic.joining[slot] = {}
         found[self._membership.slot] = topic.change << 1 | topic.member
@@ -695,8 +696,8 @@ class VCubePS(Dissemination):
         self.table.agenda.touch(topic)
         if wave.height == self._membership.dimension:
             if kind == PUB and self.repairer.is_on:
-                # A member that has this process's latest broadcast notices by itself if it lacks an earlier one, so
-                # only the members that the latest one skipped are remembered.
+                # A member that has this process's latest broadcast notices by itself if it lacks an earlier broadcast,
+                # so remember only the members that the latest broadcast has skipped.
                 earlier = 0 if column == self.column else topic.bypassed
                 topic.bypassed = earlier | wave.missing & ~(1 << self._membership.slot)
             if column == (self.column if kind == PUB else self._membership.slot):
@@ -810,7 +811,7 @@ class VCubePS(Dissemination):
             topic.finished = {each: last for each, last in topic.finished.items() if each & SLOT_MASK != slot}
 
     def assume(self, epoch: int) -> None:
-        """Publish as the incarnation of this member that has `epoch`."""
+        """Publish from now on under the identity of this member's incarnation number `epoch`."""
         self.epoch = epoch
         self.column = column_of(self._membership.slot, epoch)
         self.origin = origin_of(self.column, self._membership.roster)

@@ -126,7 +126,7 @@ class CountArchive:
                 yield number, bucket.data
 
     def merge_bucket(self, number: int, data: bytes) -> None:
-        """Raise the message counts of bucket `number` to the values in another archive's encoded bucket `data`."""
+        """Raise the archived message counts in hash bucket `number` to the values in a peer's encoded bucket `data`."""
         if number in self._buckets:
             self._change(number, self._higher(number, _decode(data)))
         else:
@@ -189,7 +189,10 @@ class StagedCounts:
         return 0 if staged is None else next((gap.last for gap in staged.gaps if gap.origin == origin), 0)
 
     def add(self, number: int, data: bytes) -> None:
-        """Stage a bucket of the other archive, in place of its earlier version. Raises `msgspec.DecodeError`."""
+        """Stage one hash bucket of a peer's archived message counts for merging. Raises `msgspec.DecodeError`.
+
+        The bucket replaces any version of it that was staged earlier.
+        """
         before = self._archive._bucket(number)
         counts = _decode(before.data)
         gaps = []

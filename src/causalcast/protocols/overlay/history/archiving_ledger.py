@@ -61,13 +61,13 @@ class ArchivingLedger(Ledger):
         return {origin: self.count(origin) for origin in (*self._old, *self.recent, *owner, *also)}
 
     def completed(self, listed: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Complete a peer's partial message counts, `listed`, from the own archive, whose digest the peer's matches."""
+        """Complete a peer's partial message counts, `listed`, from the local archive, which matches the peer's."""
         theirs = dict(listed)
         rest = ((origin, self.archive.count(origin)) for origin in self.listed() if origin not in theirs)
         return (*theirs.items(), *rest)
 
     def reduced(self, counts: Iterable[MessageId]) -> tuple[MessageId, ...]:
-        """Reduce a peer's message `counts` to origins that are active here or differ from the archive. O(origins)."""
+        """Return the peer's message `counts` for the origins that are active or differ from the archive. O(origins)."""
         theirs = dict(counts)
         listed = {origin: theirs.get(origin, 0) for origin in self.listed()}
         for origin, count in self.archive.items():

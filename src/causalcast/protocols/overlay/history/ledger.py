@@ -190,10 +190,10 @@ class Ledger:
         and the count up to which its messages are missing.
         """
         theirs = dict(counts)
-        # If the peer lists as many origins as the limit allows, it may have forgotten a long-silent origin.
+        # If the peer lists as many origins as a process can remember, it may have forgotten a long-silent origin.
         complete = len(theirs) < self._retention.dormant
-        # A peer that has forgotten this origin may already have had its old messages, so do not resend them. A gap is
-        # better than a second delivery.
+        # A peer that has forgotten this process as an origin may already have delivered its old messages, so do not
+        # resend them. A gap is better than a second delivery.
         doubtful = 0 if complete or self._owner in theirs else self.exposed
         kept = chain((message for message in self._held if message.counter > doubtful), self._kept)
         messages = [message for message in kept if message.counter > theirs.get(message.origin, 0)]

@@ -30,7 +30,10 @@ class Retention:
     payload_bytes: int = 32 * 2**20
     """The most payload bytes to keep over safe links. A new link gets them at once, so they must fit its buffer."""
     past_bytes: int = 2**20
-    """The most bytes of recent payloads that a joiner gets to keep, over safe links. New messages wait behind them."""
+    """The most bytes of recent payloads that a joiner is sent so that it can retransmit them to other members.
+
+    It applies to the protocols with safe (causally ordered) links. New messages wait behind these payloads.
+    """
     dormant: int = 1024
     """The most long-silent origins whose message counts are remembered, over safe links.
 

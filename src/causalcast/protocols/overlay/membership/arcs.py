@@ -30,7 +30,7 @@ REPLY_NS: Final = 300_000_000_000
 """On sockets, the wait for the reply to a view exchange before the link fails. Congestion can last minutes."""
 LOST: Final = 16
 ENOUGH_ARCS: Final = 4
-"""On sockets, the view size from which a view grows only by joins, and no longer by repairs."""
+"""On sockets, the size from which a partial view grows only by joins, and no longer by replacing lost peers."""
 RESCUERS: Final = 3
 """The neighbours that a process adds after losing all. With only one each, such processes would form islands."""
 
@@ -123,7 +123,7 @@ class Arcs(Overlay):
         super().__init__(port, group)
         self.parameters = parameters
         self.uses_socket_rules = False
-        """Whether the rules for sockets apply (see `spray`), such as that a contact delegates a join to a neighbour."""
+        """Whether the extra rules for real networks apply (see `spray`), such as a contact's delegation of joins."""
         self._theirs: dict[ProcessId, None] = {}
         """The peers that have this process in their partial views."""
         self._linger: dict[ProcessId, None] = {}
@@ -138,7 +138,7 @@ class Arcs(Overlay):
         self._mixed: ProcessId | None = None
         """The probed peer that will replace an older entry of the view if it answers."""
         self._rescuers = 0
-        """After the view became empty, how many more peers are added to it in this round if they answer a probe."""
+        """After the partial view became empty, how many more peers that answer a probe may be added in this round."""
         self._quiet = 0
         self._awake = True
 
@@ -477,8 +477,8 @@ class Arcs(Overlay):
     @override
     def _down(self, peer: ProcessId) -> None:
         super()._down(peer)
-        # The partner will not reply, so end the exchange. Without `uses_socket_rules`, the next round
-        # replaces the offer.
+        # The partner will not reply, so end the view exchange. Without `uses_socket_rules`, the next round's exchange
+        # replaces it instead.
         if self.uses_socket_rules and self._offered is not None and self._offered[0] == peer:
             self._end_offer()
 
@@ -508,7 +508,8 @@ class Arcs(Overlay):
                 self.join(self._contact)
         elif timer == REPLY_TIMER:
             if self._offered is not None:
-                # A new offer would go to the same partner, which may not count this process as a neighbour.
+                # Another view exchange would go to the partner that has not replied, which may not count this process
+                # as a neighbour.
                 self.suspect(self._offered[0])
         elif isinstance(timer, tuple) and self.is_pinned(timer[1]):
             self._port.set_timer(self.parameters.round_ns, timer)

@@ -26,7 +26,7 @@ from causalcast.protocols.port import Port
 
 
 class Cyclon(Arcs):
-    """One process's Cyclon view, oldest entry first, with at most one entry for each peer."""
+    """Cyclon peer sampling: one process's partial view, oldest entry first, with at most one entry for each peer."""
 
     __slots__ = ("_view",)
 

@@ -436,7 +436,7 @@ class HyParView(Overlay):
     def _add(
         self, peer: ProcessId, *, joining: bool = False, route: tuple[ProcessId, ...] = (), instead: ProcessId = ""
     ) -> None:
-        """Add the connected `peer` to the active view. If it is full, drop a neighbour, and refer it to `instead`."""
+        """Add `peer` to the active view. If the view is full, drop a neighbour, and refer that one to `instead`."""
         self._passive.pop(peer, None)
         if peer in self._lost:
             # Two partitions have reconnected, so restart the rounds to mix their views.

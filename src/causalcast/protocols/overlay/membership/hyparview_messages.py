@@ -26,7 +26,10 @@ class Neighbour(WireMessage, frozen=True, array_like=True, gc=False, tag=102):
     route: tuple[str, ...] = ()
     """A route from the receiver to the sender through other members, if one is known."""
     instead: str = ""
-    """The neighbour that the sender will drop for the receiver. A peer that the receiver drops can link to it."""
+    """The neighbour that the sender will drop to make space for the receiver.
+
+    If the receiver drops a neighbour too, the two dropped peers can link to each other.
+    """
 
 
 class Answer(WireMessage, frozen=True, array_like=True, gc=False, tag=103):
@@ -44,7 +47,7 @@ class Disconnect(WireMessage, frozen=True, array_like=True, gc=False, tag=104):
     instead: str = ""
     """A peer with a free slot in its active view, which the receiver can ask to be a neighbour."""
     wait: bool = False
-    """Whether another process was told of the receiver's free slot, and will ask to be its neighbour."""
+    """Whether another process was told that the receiver's active view has space, and will ask to be its neighbour."""
 
 
 class Shuffle(WireMessage, frozen=True, array_like=True, gc=False, tag=105):

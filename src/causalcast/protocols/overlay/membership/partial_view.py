@@ -35,7 +35,7 @@ class SeekingSchedule:
         self.restart()
 
     def restart(self) -> None:
-        """Reset the backoff because a peer was lost, so that the next round makes an attempt."""
+        """Reset the backoff because a peer was lost, so that the next maintenance round tries to reach a lost peer."""
         self._rounds_left = 1
         self._wait = 1
         self._is_shifted = False
@@ -68,7 +68,7 @@ class Overlay(Membership):
         self._port = port
         self._neighbours: dict[ProcessId, None] = {}
         self._reserve: tuple[ProcessId, ...] = ()
-        """Fallback contacts: the members that joined just before this process, or through it. See `RESERVE`."""
+        """Fallback contacts: the members that joined just before this process or via this process. See `RESERVE`."""
         self.member = True
         """Whether this process is currently a member. One that joins through no contact is the group's first member."""
         self.joining: ProcessId | None = None
@@ -76,7 +76,7 @@ class Overlay(Membership):
         self.route: tuple[ProcessId, ...] = ()
         """During `neighbour_up`, a route from this process to the new neighbour through other members, if known."""
         self.is_transferring: Callable[[ProcessId], bool] | None = None
-        """A socket host's test of whether the link to a peer is in a long transfer, which a new link would repeat."""
+        """Returns whether the link to a peer is in a long transfer, which a new link would repeat. The host sets it."""
 
     def is_pinned(self, peer: ProcessId) -> bool:
         """Whether the link to `peer` is in a long transfer, and so should not be dropped if another can be."""
@@ -88,7 +88,7 @@ class Overlay(Membership):
         return tuple(self._neighbours)
 
     def check_member(self) -> None:
-        """Raise `NotAMemberError` before the join is complete and after the leave."""
+        """Raise `NotAMemberError` if this process has not finished joining the group, or has left it."""
         if not self.member:
             raise NotAMemberError(f"{self.name!r} is not a member now: wait until its join is complete")
 

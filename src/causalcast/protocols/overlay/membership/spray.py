@@ -50,7 +50,7 @@ from causalcast.protocols.port import Port, Timer
 GIVERS_TIMER: Final = "spray.givers"
 
 FEWEST_INTRODUCTIONS: Final = ENOUGH_ARCS - 1
-"""The fewest members to introduce a joiner to. With its contact, its view then has the size that repairs maintain."""
+"""The fewest members to introduce a joiner to, so that with its contact it has `ENOUGH_ARCS` view entries."""
 
 
 class Spray(Arcs):
@@ -61,7 +61,7 @@ class Spray(Arcs):
     timers: ClassVar[tuple[str, ...]] = (*Arcs.timers, GIVERS_TIMER)
 
     DEPLOYED: ClassVar = {"seeds": True}
-    """The parameters on sockets, see `parameters.deployed`."""
+    """The values of this layer's parameters when it runs on sockets, see `parameters.deployed`."""
 
     def __init__(
         self, port: Port, roster: Roster, parameters: ArcParameters | None = None, *, seeds: bool = False
@@ -71,9 +71,9 @@ class Spray(Arcs):
         self.uses_socket_rules = seeds
         self._view: list[ProcessId] = []
         self._givers: dict[ProcessId, dict[ProcessId, None]] = {}
-        """For each link that an exchange opened within `linger_ns`, the peers that handed over its view entries."""
+        """For each neighbour gained by a view exchange in the last `linger_ns`, the peers that supplied its entries."""
         self._joiners: dict[ProcessId, None] = {}
-        """If joiners contact seed members, the peers whose view entry is from their join and was never exchanged."""
+        """If joins go through seed members, the joiners whose entry in this view has not been exchanged since."""
 
     @override
     def link_down(self, peer: ProcessId) -> None:
@@ -169,7 +169,8 @@ class Spray(Arcs):
         half = (len(self._view) + 1) // 2
         usable = [peer for peer in self._view if self._usable(peer)]
         if reply:
-            # Leave out the arcs offered in another exchange. They would be given away twice, and multiply with latency.
+            # Leave out the view entries that are offered in a concurrent exchange. Handing them over twice would
+            # duplicate them, the more often the higher the latency.
             for name in self._on_offer:
                 if name in usable:
                     usable.remove(name)

@@ -68,7 +68,7 @@ class RepairedAggregatingTree(AggregatingTree):
     def __init__(self, port: Port, membership: VCube) -> None:
         super().__init__(port, membership)
         self._disturbed = False
-        """Whether this process was ever told of a suspicion, by its host or by another member."""
+        """Whether the host or another member has ever told this process that a member is suspected to have crashed."""
         self._recent: list[list[CausalMessage] | None] = [None] * len(membership.roster)
         """By slot, each member's latest messages, which are kept for retransmission. Own messages are included."""
         self._spans: dict[tuple[int, int], int] = {}

@@ -283,5 +283,6 @@ class AggregatingSingleTree(AggregatingTree):
 
     @override
     def _serves(self, slot: int, s: int) -> bool:
-        # A child already has its own messages, so nothing is delayed until they return down the tree.
+        # A child already has the messages that it has broadcast, so no later message needs to wait for them to be sent
+        # to that child.
         return slot != self._membership.children()[s - 1] and super()._serves(slot, s)

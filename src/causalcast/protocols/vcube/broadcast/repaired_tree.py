@@ -261,7 +261,7 @@ class RepairedTree(Dissemination):
                 self._port.send(others, Complete(self._complete))
 
     def _pass_down(self, known: Known, clusters: Iterable[int]) -> None:
-        """Send `known` to the first trusted member of each cluster, or to the whole cluster if none is trusted."""
+        """Send the notice `known` to each hypercube cluster's first trusted member, or to all if none is trusted."""
         membership = self._membership
         children = membership.children()
         names = membership.roster.names

@@ -12,7 +12,7 @@ from causalcast.protocols.port import BroadcastMessage, WireMessage
 from causalcast.protocols.vcube.broadcast.vcube_tree import VCubeTree
 
 ROOT: Final = 0
-"""The slot of the root (section 4.5.6: node 0)."""
+"""The roster index of the tree's root (node 0 in section 4.5.6 of the thesis)."""
 
 
 class SingleTree(VCubeTree):

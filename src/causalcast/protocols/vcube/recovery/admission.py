@@ -65,7 +65,7 @@ class Ruling(Enum):
 
     LINK = auto()
     WAIT = auto()
-    """One process is new and the other is counting its partition in a split brain, so they retry later."""
+    """One of the two processes is new, and the other is counting its partition to resolve a split brain. Both retry."""
     ENDED = auto()
     """A newer incarnation has replaced this process."""
     PEER_ENDED = auto()
@@ -103,7 +103,7 @@ class Greeting:
     """
 
     def knows_twin_of(self, other: Greeting) -> bool:
-        """Return whether the sender knows another process with the name and the epoch of the sender of `other`."""
+        """Return whether this greeting's sender knows a second process with the name and epoch that `other` states."""
         return self.knows_epoch == other.epoch and self.knows not in (0, other.incarnation)
 
 
@@ -126,7 +126,7 @@ class Admission:
     census_round: int = 0
     """The round, from 1, in which this process counts its reachable members to resolve a split brain; otherwise 0."""
     unexplained: frozenset[int] | None = None
-    """The slots of names that were in use, at the last periodic check, although their first holder is unknown.
+    """The roster indexes of the names that were in use at the last periodic check, with an unknown first incarnation.
 
     It is `None` before the first check.
     """

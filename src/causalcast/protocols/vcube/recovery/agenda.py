@@ -11,7 +11,7 @@ from causalcast.protocols.vcube.topic import PubSubTopic
 
 
 class _Entry:
-    """A topic's position, next due period and retained bytes, as recorded at its last periodic check."""
+    """A topic's sort key, next due period and retained bytes, as recorded at its last periodic expiry check."""
 
     __slots__ = ("due", "rank", "retained_bytes")
 
@@ -71,11 +71,11 @@ class Agenda:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no topic has changed or will be due."""
+        """Whether no topic has changed since its last periodic check, and no check is scheduled."""
         return not (self._changed or self._by_period)
 
     def due(self, period: int) -> list[PubSubTopic]:
-        """Return the topics that have changed or are due in `period`, in the order of the table."""
+        """Return the topics that have changed or need a check in `period`, in the order of the process's topics."""
         topics = self._changed.union(self._by_period.get(period, ()))
         return sorted(topics, key=lambda topic: self._entries[topic].rank)
 

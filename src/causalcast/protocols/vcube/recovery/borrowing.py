@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 BORROWED_PERIODS: Final = 12
 """The idle periods after which a subscription that only serves to publish ends. On sockets they make a minute."""
 CLAIMED: Final = -1
-"""Marks a publish-only topic to which the application has subscribed, until that subscription is complete."""
+"""Marks a topic that was joined only to publish, from the application's request to subscribe until that completes."""
 
 
 class Borrowing:
@@ -37,7 +37,7 @@ class Borrowing:
         self._port = port
         self._membership = membership
         self.topics: dict[str, int] = {}
-        """For each publish-only topic, the period of the last own publication, or `CLAIMED`."""
+        """For each topic joined only to publish, the period of this process's last publication, or `CLAIMED`."""
 
     def borrow(self, name: str) -> PubSubTopic:
         """Mark the topic as subscribed only for publishing, and end the application's own subscription if it has one.
@@ -74,7 +74,7 @@ class Borrowing:
             del self.topics[topic.name]
 
     def unsubscribed(self, topic: PubSubTopic) -> None:
-        """Forget a publish-only topic whose subscription has ended, unless another subscription is queued."""
+        """Forget a topic that was joined only to publish and is now left, unless another subscription is queued."""
         if not topic.queue:
             del self.topics[topic.name]
 

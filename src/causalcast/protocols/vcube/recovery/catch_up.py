@@ -65,7 +65,7 @@ class CatchUp:
         self._membership = membership
 
     def late_ack(self, ack: Ack, slot: int) -> None:
-        """Use a late answer to a subscription, from a member that was wrongly suspected and so was not waited for."""
+        """Use a late acknowledgement of a subscription, from a member that was not waited for as it was suspected."""
         if ack.kind != SUB or not ack.found:
             return
         membership = self._membership
@@ -135,8 +135,8 @@ class CatchUp:
         lost = tuple(each for entry in cut.items() for each in entry)
         further = (entry for entry in sorted(topic.last.items()) if entry[1] > after.get(entry[0], 0))
         ahead = tuple(each for entry in further for each in entry) if self._pubsub.repairer.is_on else ()
-        # The answer may make `peer` skip this process's publications up to this counter. Record that the counter is now
-        # known to others, for the detection of reused numbers.
+        # This reply may make `peer` skip this process's publications up to its latest counter. Record that others now
+        # know that counter, for the detection of reused sequence numbers.
         self._pubsub.reuse.makes_known(topic, topic.last[self._pubsub.column])
         return lost, ahead
 
@@ -158,7 +158,8 @@ class CatchUp:
         if peer in topic.repair.asked or peer in topic.repair.due:
             if topic.repair.is_narrow and _may_lack_more(topic, aware):
                 self._pubsub.repairer.ask_all_members(topic)
-                # Treat `peer` as the first to answer, so that all members are asked before anything is skipped.
+                # Treat `peer` as the first member to answer the request for lost publications, so that all other
+                # members are asked before any publication is skipped.
                 topic.repair.first = peer
             self._pubsub.repairer.ask_for_missed(topic, topic.repair.answered(peer, lost, self._membership.correct))
             lost = {}

@@ -27,11 +27,11 @@ class Testimony(Enum):
     """A member's answer when a starting process asks whether its name is in use."""
 
     NOTHING = auto()
-    """The member knows of no process that has held the name."""
+    """The answering member knows of no process that has ever used the starting process's name."""
     ABSENT = auto()
     """The member cannot be reached, or refuses the starting process."""
     LATER = auto()
-    """The member must be asked again, for example because it is overloaded. This says nothing about the name."""
+    """The answering member must be asked again, perhaps as it is overloaded. It does not say if the name is in use."""
     HELD = auto()
     UNSURE = auto()
     VACANT = auto()
@@ -43,7 +43,7 @@ class ClaimAnswer(NamedTuple):
     testimony: Testimony
     reason: str = ""
     second: int = 0
-    """With `UNSURE` and `VACANT`, the timestamp in seconds of the epoch of the name's last holder."""
+    """With `UNSURE` and `VACANT`, the timestamp in seconds of the epoch of the last process that used the name."""
 
 
 def testify(*, is_known: bool, is_heard: bool, is_gone: bool, is_founder: bool, knows_founders: bool) -> Testimony:
@@ -66,7 +66,7 @@ class Claim:
 
     def __init__(self) -> None:
         self._witnesses: set[ProcessId] = set()
-        """The members that have ever shown that the name was used."""
+        """The members that have ever shown that an earlier process used this process's name."""
         self._answers: dict[ProcessId, ClaimAnswer] = {}
         self._latest_second = 0
         self._vacant_second = -1
@@ -78,11 +78,11 @@ class Claim:
 
     @property
     def is_answered(self) -> bool:
-        """Whether any member has answered, and so is running."""
+        """Whether any member has answered the question whether this process's name is in use."""
         return len(self.absent) < len(self._answers)
 
     def witnessed(self, peer: ProcessId) -> None:
-        """Record that `peer` has known an earlier holder of the name."""
+        """Record that `peer` has known an earlier process with this process's name."""
         self._witnesses.add(peer)
 
     def answered(self, peer: ProcessId, answer: ClaimAnswer) -> None:
@@ -96,20 +96,20 @@ class Claim:
 
     @property
     def awaited(self) -> list[ProcessId]:
-        """The members whose answers keep this process from taking its name, and that must be asked again."""
+        """The members whose answers keep this starting process from using its name, and that must be asked again."""
         unsure = [peer for peer in self._saying(Testimony.UNSURE) if self._answers[peer].second > self._vacant_second]
         return self._saying(Testimony.HELD) + self._saying(Testimony.LATER) or unsure
 
     @property
     def absent(self) -> list[ProcessId]:
-        """The members that could not be reached when they were last asked."""
+        """The members that could not be reached when they were last asked whether this process's name is in use."""
         return self._saying(Testimony.ABSENT)
 
     def _saying(self, testimony: Testimony) -> list[ProcessId]:
         return [peer for peer, answer in self._answers.items() if answer.testimony is testimony]
 
     def objection(self, *, is_time_up: bool = False) -> str:
-        """Return why the process cannot have the name now. Empty if it can."""
+        """Return why this starting process cannot use its member name yet, or an empty string if it can."""
         if awaited := self.awaited:
             return self._answers[awaited[0]].reason or f"{awaited[0]} objects"
         answering = self._saying(Testimony.NOTHING)
@@ -121,6 +121,9 @@ class Claim:
         return "its name was used before, and no member answers: check the addresses in peers"
 
     def new_epoch(self, now: float, suffix: int) -> int:
-        """Return an epoch later than all that the answers name, given the time of day and `SUFFIX_BITS` random bits."""
+        """Return an epoch (incarnation number) later than any that the members have reported for this name.
+
+        `now` is the time of day, and `suffix` has `SUFFIX_BITS` random bits.
+        """
         second = max(min(int(now), _LATEST_SECOND), self._latest_second + 1)
         return second << SUFFIX_BITS | suffix | 1

@@ -26,7 +26,7 @@ Beyond 512 names the fingerprints get shorter, and only the first 2,048 names ha
 """
 _FINGERPRINT_BYTES: Final = 4
 _MARK: Final = 1 << 15
-"""In a table update, the flag that is added to the slot of an initial member whose message ids have a suffix."""
+"""In an update of the table of initial members, the flag on the index of a member whose message ids have a suffix."""
 
 
 def _width(names: int) -> int:
@@ -34,7 +34,7 @@ def _width(names: int) -> int:
 
 
 def _largest(names: int) -> int:
-    """Return the largest fingerprint, which also marks a name that was used without having an initial member."""
+    """Return the largest incarnation fingerprint. It also marks a name that is in use, but not by an initial member."""
     return (1 << 8 * _width(names)) - 1
 
 
@@ -44,7 +44,7 @@ class Founders:
 
     fingerprints: tuple[int, ...]
     marks: int = 0
-    """A bit for each slot whose initial member has a suffix in its message ids."""
+    """A bit set of the roster indexes of the initial members whose message ids have a suffix."""
 
     @classmethod
     def of(cls, incarnations: Sequence[int]) -> Founders:
@@ -74,16 +74,16 @@ class Founders:
 
     @property
     def suffixes(self) -> dict[int, int]:
-        """By slot, the message id suffix of each initial member that has one."""
+        """By roster index, the message id suffix of each initial member that has one."""
         return {slot: each for slot, each in enumerate(self.fingerprints) if self.marks >> slot & 1}
 
     def with_mark(self, slot: int) -> Founders:
-        """Return this table with the initial member at `slot` marked as having an id suffix, if it has an entry."""
+        """Return a copy of this table that marks the initial member at `slot`, if known, as having an id suffix."""
         return Founders(self.fingerprints, self.marks | bool(self.at(slot)) << slot)
 
     @property
     def known(self) -> int:
-        """How many entries the table has."""
+        """How many entries of the table of initial members are known."""
         return len(self.fingerprints) - self.fingerprints.count(0)
 
     def at(self, slot: int) -> int:
@@ -91,7 +91,7 @@ class Founders:
         return self.fingerprints[slot] if slot < len(self.fingerprints) else 0
 
     def news_since(self, earlier: Founders) -> list[tuple[int, int]]:
-        """Return the slot and fingerprint of each initial member whose entry or suffix mark `earlier` lacks."""
+        """Return the index and fingerprint of each initial member that has changed since the table `earlier`."""
         marks = self.marks & ~earlier.marks
         pairs = enumerate(zip(self.fingerprints, earlier.fingerprints, strict=True))
         marked = ((slot, own, its, marks >> slot & 1) for slot, (own, its) in pairs)
@@ -111,30 +111,33 @@ class Founders:
         return cls(tuple(fingerprints), marks)
 
     def completed_by(self, other: Founders) -> Founders:
-        """Return this table, with its unknown slots filled from `other`."""
+        """Return a copy of this table of initial members, with its unknown entries filled from `other`."""
         if other == self:
             return self
         pairs = zip(self.fingerprints, other.fingerprints, strict=True)
         return Founders(tuple(own or its for own, its in pairs), self.marks | other.marks)
 
     def with_closed(self, slots: Collection[int]) -> Founders:
-        """Return this table with each unknown slot in `slots` marked as used without having an initial member."""
+        """Return a copy of this table that marks the unknown entries `slots` as used, but not by an initial member."""
         closed = _largest(len(self.fingerprints))
         entries = tuple(closed if slot in slots else 0 for slot in range(len(self.fingerprints)))
         return self.completed_by(Founders(entries))
 
     def disputed_slot(self, other: Founders) -> int | None:
-        """Return a slot for which the two tables have different initial members, or `None`."""
+        """Return a roster index at which this table and `other` have different initial members, or `None`."""
         pairs = enumerate(zip(self.fingerprints, other.fingerprints, strict=True))
         return next((slot for slot, (own, its) in pairs if own and its and own != its), None)
 
     def is_foreign_to(self, other: Founders) -> bool:
-        """Return whether both tables have initial members, but none in common."""
+        """Return whether this table and `other` both list initial members, but none in common."""
         pairs = zip(self.fingerprints, other.fingerprints, strict=True)
         closed = _largest(len(self.fingerprints))
         return bool(self.known and other.known) and not any(0 < own == its < closed for own, its in pairs)
 
     @property
     def rank(self) -> tuple[int, tuple[int, ...]]:
-        """The tie-breaker between equal partitions. The one with more initial members, usually the older, wins."""
+        """The tie-breaker between partitions of equal size: the one that knows more initial members wins.
+
+        That partition is usually the older one.
+        """
         return self.known, self.fingerprints

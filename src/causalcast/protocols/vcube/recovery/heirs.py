@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from causalcast.protocols.vcube.vcube_ps import VCubePS
 
 INVITED_MEMBERS: Final = 16
-"""The most members to which a former subscriber offers a suspected publisher's last publication.
+"""The most members to which a former subscriber offers to resend a suspected publisher's last publication.
 
 In a larger group it makes the offer only to its hypercube neighbours.
 
@@ -77,7 +77,10 @@ class Heirs:
         return [slot for slot in membership.firsts(others) if slot >= 0]
 
     def hand(self, topic: PubSubTopic, publication: Publication, column: int) -> None:
-        """Have the heir of the publisher `column` broadcast `publication`. The heir may be this process."""
+        """Have the subscriber that stands in for the suspected publisher `column` broadcast `publication`.
+
+        That subscriber may be this process.
+        """
         heir = self._heir(topic, column & SLOT_MASK)
         if heir == self._membership.slot:
             key = (PUB, column, publication.counter, topic.name)

@@ -42,7 +42,7 @@ class Retention:
         self.budget = 0
         """The most bytes that all topics together retain. It is 0, for no limit, until the host has called `age`."""
         self._room = 0
-        """A lower bound on the bytes that can still be retained within the memory budget."""
+        """A lower bound on the bytes of publications that can still be retained within the memory budget."""
         self.period = 0
 
     def age(self, budget: int) -> None:
@@ -75,7 +75,7 @@ class Retention:
         return bool(borrowed) or not agenda.is_empty
 
     def _next_due_period(self, topic: PubSubTopic) -> int | None:
-        """Return the next period whose end may change `topic`, unless another input does before."""
+        """Return the next period at whose end expiry or repair may change `topic`, if no other input arrives."""
         following = self.period + 1
         if _is_repairing(topic):
             return following

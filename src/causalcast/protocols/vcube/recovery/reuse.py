@@ -34,7 +34,7 @@ class ReuseWatch:
         self._made_known: dict[str, int] = {}
         """For each topic with unsent publications, the highest own sequence number that another member may know of."""
         self.reused_topic: str | None = None
-        """A topic in which another member has more publications by this process than it made. The host reads it."""
+        """A topic in which this process has reused sequence numbers, as another member has shown. The host polls it."""
 
     def queues(self, topic: PubSubTopic, counter: int) -> None:
         """Record that the own publication `counter` is queued, so that no other member can know its number yet."""
@@ -50,7 +50,8 @@ class ReuseWatch:
         self, topic: PubSubTopic, wave: Publication, column: int
     ) -> dict[tuple[int, int], Publication] | None:
         """Return evidence for the publisher that the batch `wave` reuses numbers; `None` for a plain duplicate."""
-        # An own batch can come back to its publisher, whose counter also includes the queued publications.
+        # This process's own batch can come back to it, and proves no reuse of sequence numbers, since the local counter
+        # also includes the queued publications.
         if column == self._pubsub.column:
             return None
         last = max(topic.last[column], wave.counter)
@@ -59,7 +60,7 @@ class ReuseWatch:
         return None
 
     def _differs(self, topic: PubSubTopic, wave: Publication, column: int) -> bool:
-        """Return whether the batch `wave` has different content under the number of the last publication received."""
+        """Return whether the batch `wave` reuses the last received publication's sequence number for other content."""
         kept = topic.kept.get(column)
         fingerprint = topic.fingerprints.get(column)
         return any(

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class SpareNames:
-    """The listed member names that are suspected and not known to have ever run."""
+    """The names in the group's member list that are suspected and not known to have ever run."""
 
     __slots__ = ("_membership", "_pubsub", "keeps_all_until", "members")
 
@@ -31,7 +31,7 @@ class SpareNames:
         self._pubsub = pubsub
         self._membership = membership
         self.members = 0
-        """The bit set of the slots of listed members that are not known to have ever run."""
+        """The bit set of the members in the roster that are not known to have ever run."""
         self.keeps_all_until = 0
         """The period until which all publications are retained, so that the last member to start can request them."""
 

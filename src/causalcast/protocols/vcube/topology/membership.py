@@ -40,7 +40,7 @@ class VCube(Membership):
         self.name = port.name
         self.roster = roster
         self.slots = roster.slots
-        """The slot of each member, for reading only."""
+        """The index of each member in the roster, for reading only."""
         self.columns = columns_of(roster)
         self.slot = roster.slot(port.name)
         self.dimension = dimension(len(roster))
@@ -64,22 +64,22 @@ class VCube(Membership):
         return slot
 
     def cluster(self, slot: int) -> int:
-        """The cluster of this process that contains `slot`."""
+        """The hypercube cluster of this process that contains the member at the roster index `slot`."""
         return (self.slot ^ slot).bit_length()
 
     def block(self, s: int) -> int:
-        """The set of all members of cluster `s`."""
+        """The set of all members of the hypercube cluster `s`."""
         half = 1 << s - 1
         return ((1 << half) - 1) << ((self.slot ^ half) & -half)
 
     def children(self) -> tuple[int, ...]:
-        """For each cluster, its first correct member, -1 where there is none."""
+        """For each hypercube cluster, its first unsuspected member, or -1 if it has none."""
         if self._children is None:
             self._children = self.firsts(-1)
         return self._children
 
     def firsts(self, members: int) -> tuple[int, ...]:
-        """For each cluster, its first correct member of the set `members`, -1 where there is none."""
+        """For each hypercube cluster, its first unsuspected member among `members`, or -1 if it has none."""
         present = self.correct & members
         found = (first_child(self.slot, s, present) for s in range(1, self.dimension + 1))
         return tuple(-1 if child is None else child for child in found)
@@ -94,7 +94,7 @@ class VCube(Membership):
         return found
 
     def height(self, root: int) -> int:
-        """Return how many clusters this process's subtree spans in the tree of `root`, if neither is suspected."""
+        """Return how many hypercube clusters this process serves in the tree of `root`, if neither is suspected."""
         if self.correct & self.correct + 1 == 0 and self.correct.bit_length() == 1 << self.dimension:
             away = self.slot ^ root
             return (away & -away).bit_length() - 1 if away else self.dimension
@@ -102,7 +102,7 @@ class VCube(Membership):
 
     @override
     def suspect(self, peer: ProcessId) -> None:
-        """Skip `peer` in all trees from now on. Each dissemination layer documents the cost of a wrong suspicion."""
+        """Leave the suspected `peer` out of all broadcast trees. Each protocol documents a wrong suspicion's cost."""
         self._mark(self._other(peer), correct=False)
 
     @override

@@ -56,25 +56,28 @@ class Wave:
         self.parents: tuple[int, ...] = ()
         """The members that sent the message and are not acknowledged yet."""
         self.apart = False
-        """Whether a parent needs only some clusters reached, as after a repair, and so may be acknowledged early."""
+        """Whether a parent needs the message in only some hypercube clusters, and so may be acknowledged early.
+
+        That happens after a repair of the tree.
+        """
         self.height = 0
-        """The number of this process's clusters that the message must reach."""
+        """The number of this process's hypercube clusters (subtrees) that the message must reach."""
         self.awaited = 0
-        """The set of clusters, counted from 1, whose acknowledgement is missing."""
+        """The bit set of the hypercube clusters, counted from 1, whose acknowledgement is missing."""
         self.children: tuple[int, ...] = ()
         """At index `s - 1`, the child whose acknowledgement is awaited for cluster `s`. Broadcasts may share the tuple.
         """
         self.unsent: tuple[int, ...] = ()
-        """The clusters to which the message is not yet sent, because their recipients are not known yet."""
+        """The hypercube clusters to which the message is not yet sent, because their recipients are not known yet."""
         self.missing = 0
-        """The bit set of the members of this subtree that were sent the message and are not waited for."""
+        """The bit set of the subtree's members that were sent the message, but whose acknowledgement is not awaited."""
         self.found: dict[int, int] | None = None
-        """By slot, the answers that the subtree's acknowledgements have carried."""
+        """By member or publisher, the subscription state or counter that the subtree's acknowledgements reported."""
         self.waiting: dict[tuple[int, int], Any] | None = None
         """The publications that the subtree's acknowledgements have carried."""
 
     def waits_for(self, cluster: int, child: int) -> bool:
-        """Whether the acknowledgement of this child for this cluster is missing."""
+        """Whether the acknowledgement of `child`, which serves the hypercube cluster `cluster`, is still awaited."""
         return bool(self.awaited >> cluster & 1) and self.children[cluster - 1] == child
 
     @override
@@ -93,7 +96,7 @@ class Fans:
 
     def __init__(self) -> None:
         self.by_height: dict[int, tuple[tuple[int, ...], int, tuple[ProcessId, ...]]] = {}
-        """By subtree height: each cluster's first member, the bit set of the clusters sent to, and the recipients."""
+        """By subtree height: each hypercube cluster's first member, the clusters sent to, and the recipients."""
 
     @override
     def __reduce__(self) -> tuple[type[Fans], tuple[()]]:
@@ -168,17 +171,17 @@ class WaveOwner(Protocol):
         """
 
     def trusted(self, wave: Wave) -> int:
-        """Return the bit set of the members whose acknowledgements are waited for, among which `firsts` chooses."""
+        """Return the bit set of the members that may forward the broadcast `wave`, and must acknowledge it."""
 
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
-        """Acknowledge the broadcast `wave` to `parents`, because it has reached all members that they need it to."""
+        """Acknowledge the broadcast `wave` to `parents`, because it has reached every member that they sent it for."""
 
     def ended(self, wave: Wave) -> None:
         """React to the end of `wave`: this process's subtree has the message, and `Waves` has dropped it."""
 
 
 class Waves:
-    """The tree broadcasts in progress at one process. Each is `active` only while a cluster is awaited or unsent."""
+    """The tree broadcasts in progress at one process. Each is `active` until all its subtrees have acknowledged it."""
 
     __slots__ = ("_by_topic", "_crew", "_fans", "_membership", "_port", "_slot", "active", "sent")
 
@@ -243,7 +246,7 @@ class Waves:
         return wave
 
     def settled(self, key: Key, child: int) -> bool:
-        """Record an acknowledgement of `child` that carries no answers, and return whether a broadcast awaited it."""
+        """Record a plain acknowledgement from `child`, and return whether the broadcast `key` was awaiting it."""
         wave = self.active.get(key)
         if wave is None:
             return False
@@ -354,8 +357,8 @@ class Waves:
                 self._crew.served(wave, parents)
             self._crew.ended(wave)
         elif wave.apart and wave.parents:
-            # Acknowledge a parent once the clusters smaller than the parent's own have the message. Waiting for more
-            # could deadlock two members that forward to each other.
+            # Acknowledge a parent once the message has reached all hypercube clusters smaller than the one that
+            # contains the parent. Waiting for more could deadlock two members that forward to each other.
             lowest = min((*members_of(wave.awaited), *wave.unsent))
             parents = tuple([parent for parent in wave.parents if self._membership.cluster(parent) <= lowest])
             if parents:

@@ -1,7 +1,7 @@
-"""LoCaMu's departure waits until near nodes have this node's messages, and can pass on what it has relayed.
+"""LoCaMu's departure waits until neighbours have this node's messages, and can pass on what it has relayed.
 
-`Group` and `Bus` call it to flush, leave and close. The evidence is the reports of near nodes. The host calls
-`keep_receipts` before it forgets a near node, so that a message which was acknowledged once stays acknowledged. Two
+`Group` and `Bus` call it to flush, leave and close. The evidence is the reports of neighbours. The host calls
+`keep_receipts` before it forgets a neighbour, so that a message which was acknowledged once stays acknowledged. Two
 nodes that leave during the same partition never confirm each other's leave.
 """
 
@@ -38,14 +38,14 @@ class LoCaMuDeparture(Departure):
     def __init__(self, host: LoCaMuHost) -> None:
         super().__init__(host)
         self._receipts: dict[Row, int] = {}
-        """For each buffered stream of own messages, the highest sequence number that a departed node acknowledged."""
+        """By buffered stream of this node's messages, the highest sequence number that a departed node acknowledged."""
         self._acknowledged = 0
-        """How many of this node's messages were known to be acknowledged when a near node last departed."""
+        """How many of this node's messages were known to be acknowledged when a neighbour last departed."""
         self._confirmers: set[ProcessId] = set()
-        """The near nodes that are known to have received this node's leave notice."""
+        """The neighbours that are known to have received this node's leave notice."""
 
     def losses(self) -> tuple[Lost, ...]:
-        """Return a `Lost` event for each retained message of this node, which a near node may still lack."""
+        """Return a `Lost` event for each retained message of this node, since a neighbour may still lack it."""
         host = self._host
         return tuple(map(cast("LoCaMuProcess", host.process).ordering.as_lost, host.dissemination.own_copies()))
 
@@ -56,7 +56,7 @@ class LoCaMuDeparture(Departure):
 
     @override
     async def wait_until_safe_to_leave(self) -> None:
-        """Wait until a leave is safe: near nodes have answered since the call, and acknowledged all messages so far.
+        """Wait until a leave is safe: neighbours have answered since the call, and acknowledged all messages so far.
 
         An open connection is no answer, since a network link can die without a reset.
 
@@ -95,7 +95,7 @@ class LoCaMuDeparture(Departure):
         return host.dissemination.have_reported((*host.tree.ancestors, *heirs), owed)
 
     def _lacks_acknowledgement(self, counts: Mapping[Row, int]) -> bool:
-        """Return whether no current or former near node has acknowledged this node's messages up to `counts`."""
+        """Return whether no current or former neighbour has acknowledged this node's messages up to `counts`."""
         host = self._host
         dissemination = host.dissemination
         if host.membership.is_rootless_bus:
@@ -116,7 +116,7 @@ class LoCaMuDeparture(Departure):
     def has_unacknowledged(self) -> bool:
         host = self._host
         host.grants.end()
-        if not host.tree.view.near:  # a node without near nodes retains nothing, so compare the totals instead
+        if not host.tree.view.near:  # a node without neighbours retains nothing, so compare the totals instead
             return self.sent_count > self._acknowledged
         counts = host.dissemination.own_counts()
         if not host.settings.policy.flushes_before_close:
@@ -146,7 +146,7 @@ class LoCaMuDeparture(Departure):
         counts = dissemination.own_counts()
         sent = self.sent_count
         if counts and host.tree.view.is_lean:
-            # Ask the near nodes to report now, or they would acknowledge only when their next timer fires.
+            # Ask the neighbours for progress reports now, or they would acknowledge only when their next timer fires.
             host.say(dissemination.served_at_once[:PROBED_PEERS], Refresh())
 
         def is_acknowledged() -> bool:
@@ -165,8 +165,8 @@ class LoCaMuDeparture(Departure):
 
     @override
     def kept_messages(self) -> dict[tuple[ProcessId, str], int]:
-        # Leave out messages with a label or a limit to a subtree. They come only from programs that are not buses, and
-        # a bus cannot publish such messages.
+        # Leave out messages that have a label (routing key) or are limited to a subtree. Only programs that are not
+        # buses can publish them.
         plain = (
             each for each in self._host.dissemination.latest() if LABELLED not in each.origin and "@" not in each.topic
         )
@@ -179,7 +179,7 @@ class LoCaMuDeparture(Departure):
         heir = cast("LoCaMuHost", successor)
         if not any(map(heir.membership.runs_beside, host.mesh.book.entries(host.tree.view.near))):
             return super().loss_test(successor)  # the replacement node may have joined another tree
-        # The node that replaces this one is in the same tree, which has every message that this node no longer retains.
+        # This node's replacement is in the same tree, and that tree has every message that this node no longer retains.
         # The bus passes an empty topic to ask about all topics of an origin.
         doubtful = [each for each in host.dissemination.latest() if not heir.dissemination.is_in_past(each)]
         rows = {(each.origin, topic) for each in doubtful for topic in (each.topic, "")}
@@ -206,7 +206,7 @@ class LoCaMuDeparture(Departure):
         return found
 
     def _is_leave_confirmed(self) -> bool:
-        """Return whether a near node has acknowledged this node's leave notice, or no near node needs to get it."""
+        """Return whether a neighbour has acknowledged this node's leave notice, or no neighbour needs to get it."""
         host = self._host
         reported = [peer for peer in host.links if host.liveness.has_reported(peer)]
         self._confirmers.update(peer for peer in reported if not host.links[peer].unacknowledged)
@@ -237,7 +237,7 @@ class LoCaMuDeparture(Departure):
         return bool(behind) or not dissemination.have_reported(host.tree.view.near, dissemination.own_counts())
 
     def _is_isolated(self) -> bool:
-        """Whether leaving now would lose messages of this node: no near node is known to have them or can get them."""
+        """Whether leaving now would lose messages of this node: no neighbour is known to have them or can get them."""
         host = self._host
         near = host.tree.view.near
         is_owed = not host.membership.is_rootless_bus or host.dissemination.laggards()

@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
 
 LISTED_NAMES: Final = 16
-"""The most near nodes that a `Locate` query lists; the first ones by name are chosen."""
+"""The most neighbours that a `Locate` query lists; the first ones by name are chosen."""
 
 
 class DuplicateNames:
     """Detects a name that runs both in this tree and in another, when querying or queried.
 
-    Each call is O(near nodes).
+    Each call is O(neighbours).
     """
 
     def __init__(self, host: LoCaMuHost, mesh: TreeMesh) -> None:
@@ -62,7 +62,7 @@ class DuplicateNames:
             self._twin_met_at = time.monotonic()
 
     def listed(self) -> tuple[tuple[str, int], ...]:
-        """Return the names and incarnations of the running near nodes to list in a `Locate` query."""
+        """Return the names and incarnations of the running neighbours to list in a `Locate` query."""
         return tuple(sorted(self._running().items())[:LISTED_NAMES])
 
     def among(self, caller: Hello, question: Locate) -> str:

@@ -1,4 +1,4 @@
-"""LoCaMu's flow control bounds the bytes of a node's own messages that it retains for the near nodes.
+"""LoCaMu's flow control bounds the bytes of a node's own messages that it retains for the neighbours.
 
 `Group` asks it before each send. A full link lowers the bound while its peer makes progress. The link of a peer that
 is stuck does not count as full, so one failed or stalled node never blocks a publisher for long.
@@ -21,7 +21,7 @@ OWN_BYTES: Final = 2 * KEPT_BYTES
 Only messages that no other node has can reach this bound: `KEPT_BYTES` bounds the rest.
 """
 PACED_BYTES: Final = KEPT_BYTES // 16
-"""The lower limit on a node's retained bytes of own messages, while a near node's link is full but draining.
+"""The lower limit on a node's retained bytes of own messages, while a neighbour's link is full but draining.
 
 A fast publisher would otherwise cause gaps at a subscriber that is merely slower.
 """

@@ -1,4 +1,4 @@
-"""LoCaMu's failure detector watches the near nodes, and routes messages around any that are silent or congested.
+"""LoCaMu's failure detector watches the neighbours, and routes messages around any that are silent or congested.
 
 The host calls `review` each time that the mesh polls. An idle link has no heartbeats, so only an unacknowledged frame
 reveals a failure, and `probe` sends one when an answer is needed. Each detour begins and ends with a `Bypassed` input,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class LoCaMuLiveness(DurableLiveness):
-    """Detects silent and stalled near nodes of one LoCaMu node."""
+    """Detects silent and stalled neighbours of one LoCaMu node."""
 
     _host: LoCaMuHost
 
@@ -32,11 +32,11 @@ class LoCaMuLiveness(DurableLiveness):
         super().__init__(host)
         self.down_since: dict[ProcessId, float] = {}
         self._moved: dict[ProcessId, tuple[int, float]] = {}
-        """For each near node, how many frames it has acknowledged, and when that number last grew."""
+        """For each neighbour, how many frames it has acknowledged, and when that number last grew."""
         self.silent: dict[ProcessId, float] = {}
-        """The near nodes that are suspected, each with the seconds for which it has been silent."""
+        """The neighbours that are suspected, each with the seconds for which it has been silent."""
         self._healthy: set[ProcessId] | None = None
-        """The near nodes at the last full poll, if it found all of them healthy and none missing; otherwise `None`."""
+        """The neighbours at the last full poll, if all of them were healthy and connected then; otherwise `None`."""
 
     def not_answering(self, peers: Sequence[ProcessId]) -> list[ProcessId]:
         """Return the `peers` that have sent nothing lately, and probe them, since an idle link hides a failure."""
@@ -47,7 +47,7 @@ class LoCaMuLiveness(DurableLiveness):
         return absent
 
     def probe(self, peer: ProcessId) -> None:
-        """Send a near node a frame to acknowledge, unless it owes an acknowledgement already."""
+        """Send a neighbour a frame to acknowledge, unless it owes an acknowledgement already."""
         host = self._host
         link = host.links.get(peer)
         is_idle = link is not None and link.connected and not link.unacknowledged
@@ -60,7 +60,7 @@ class LoCaMuLiveness(DurableLiveness):
         return link is not None and link.told is not None
 
     def _is_still_healthy(self, now: float) -> bool:
-        """Return whether all near nodes are still healthy, checking only the links used since the last poll."""
+        """Return whether all neighbours are still healthy, checking only the links used since the last poll."""
         host = self._host
         mesh = host.mesh
         view = host.tree.view
@@ -148,7 +148,7 @@ class LoCaMuLiveness(DurableLiveness):
         return super().link_states()
 
     def review(self) -> None:
-        """Update which near nodes are suspected, and which are routed around."""
+        """Update which neighbours are suspected, and which are routed around."""
         now = asyncio.get_running_loop().time()
         if not self._is_still_healthy(now):
             self._look_at_all(now)

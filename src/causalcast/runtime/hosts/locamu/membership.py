@@ -1,6 +1,6 @@
 """LoCaMu's membership enters this node into its tree, admits joiners, and ends the links to nodes that are gone.
 
-A node knows only the nodes near it. This part owns the `Lifecycle` that the journal keeps, and the links that are about
+A node knows only its neighbours. This part owns the `Lifecycle` that the journal keeps, and the links that are about
 to end. The host calls it at the start and for each membership event, and the mesh calls it for each hello. Finding the
 tree is in `bootstrap`, `search` and `older_tree`, and replacing a root in `succession`.
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.locamu.host import LoCaMuHost
 
 UNMET_BRANCH_S: Final = 40.0
-"""How long a new root waits for nodes on other branches that its contact has never met, before they are evicted.
+"""How long a new root waits for nodes on other branches before it evicts them, if its contact has never met them.
 
 A running node needs up to one pause of its search, a dial's time-out and a suspicion to notice that the root is lost.
 """
@@ -61,14 +61,14 @@ class LoCaMuMembership(DurableMembership):
         self._admitted_by: ProcessId = ""
         """The node through which this node has joined. It is empty after a recovery from a snapshot."""
         self._first_near: frozenset[ProcessId] = frozenset()
-        """The near nodes at the end of this node's start."""
+        """The neighbours that this node had when its start-up completed."""
         self._unmet_since: dict[ProcessId, float] = {}
-        """For each child that no node can introduce to this root any more, the time of its first query since then."""
+        """For each child that no node can introduce to this root any more, when its first query in that state came."""
 
     @property
     @override
     def members(self) -> tuple[ProcessId, ...]:
-        """This node and its near nodes, which are the only nodes that it knows."""
+        """This node and its neighbours, which are the only nodes that it knows."""
         host = self._host
         return tuple(sorted((host.name, *host.tree.view.near)))
 
@@ -128,8 +128,8 @@ class LoCaMuMembership(DurableMembership):
         await self._wait_until_in()
         self._first_near = frozenset(host.tree.view.near)
         host.unattended.start()
-        # The nodes of a rootless tree rejoin within `SEARCH_S`. Wait for them, since a new root that terminated earlier
-        # would leave them without its messages.
+        # The nodes of a tree that has lost its root rejoin within `SEARCH_S`. Wait for them, since they would miss this
+        # new root's messages if it terminated before they had joined.
         if awaited := host.bootstrap.rootless if joins and not parent(host.tree.view.path) else ():
             await host.until(lambda: set(map(member_name, host.tree.view.near)).issuperset(awaited), JOIN_S)
 
@@ -144,8 +144,8 @@ class LoCaMuMembership(DurableMembership):
             if progress == before:
                 who = contact or "its parent"
                 if host.older.replaced([host.tree.view.contact]):
-                    # The contact is being replaced, and its replacement needs this root to be up first. So end this
-                    # join, and the root's next start will not wait for the contact.
+                    # This root's contact is being replaced, and the replacement needs this root to be up first. So
+                    # abandon the join; this root's next start will not wait for that contact.
                     host.perform(inputs.Stranded(f"{who} has not admitted it"))
                 # A bus has no operator who could retry the join, so it gets an error on which it retries by itself.
                 error = ContactLostError if host.settings.policy.retries_join else JoinError
@@ -167,7 +167,7 @@ class LoCaMuMembership(DurableMembership):
         """
         host = self._host
         if host.tree.view.contact:
-            # Refuse joiners until the answer to this node's own join (`Welcome`) says who holds the positions below it.
+            # Refuse joiners until the answer to this node's own join (`Welcome`) has listed the nodes below this node.
             claim = MAY_FOUND if host.bootstrap.succeeds_root else ""
             raise LinkError(host.name + NOT_IN_YET + claim, EARLY)
         joiner = hello.sender
@@ -183,8 +183,8 @@ class LoCaMuMembership(DurableMembership):
             self._pass_on_to_parent(name)
             if self.is_rootless_bus:
                 raise LinkError(host.name + NOT_IN_YET + host.succession.state_of_root(), EARLY)
-            # Search all near nodes for a holder of the joiner's name, since it may have joined under another parent
-            # during an outage or before it.
+            # Search all neighbours for a node with the joiner's name, since such a node may have joined under another
+            # parent during or before an outage.
             holder = next((peer for peer in near if member_name(peer) == name and peer != joiner), None)
         if holder is not None and not parent(path) and member_name(holder) != name:
             self._pass_on_to_parent(name)
@@ -212,7 +212,7 @@ class LoCaMuMembership(DurableMembership):
         return unheard if holder is None else [*unheard, holder]
 
     def _check_name(self, name: str, path: str) -> None:
-        """Raise `LinkError` if a joiner's name belongs elsewhere than at `path`, which it would get here."""
+        """Raise `LinkError` if the joiner's `name` implies a tree position other than the one it gets, `path`."""
         host = self._host
         own_path = host.tree.view.path
         if parent(name) not in {"", member_name(host.name)}:
@@ -237,12 +237,12 @@ class LoCaMuMembership(DurableMembership):
                 raise LinkError(reason, EARLY)
 
     def _still_expected(self, unheard: list[ProcessId], path: str) -> list[ProcessId]:
-        """Return the `unheard` nodes, beyond a joiner at `path`, that may be running but have had no time to report."""
+        """Return the silent nodes `unheard` that a join at `path` must wait for, as they had no time to report."""
         host = self._host
         if is_within(path, host.tree.view.path):
             return [peer for peer in unheard if host.liveness.silent.get(peer, 0) < SUSPECT_S]
-        # Nodes on other branches connect only when the new root tells them to, so time the wait from that root's first
-        # request to join.
+        # Nodes on other branches connect only when the new root tells them to, so measure the wait for them from the
+        # new root's first request to join.
         now = host.loop.time()
         first, last = self._root_asks
         if now - last > UNMET_BRANCH_S:
@@ -367,12 +367,12 @@ class LoCaMuMembership(DurableMembership):
         return self._host.mesh.address_of(peer)
 
     def runs_beside(self, node: BookEntry) -> bool:
-        """Return whether the incarnation `node` is a near node, and so in this tree. No incarnation is in two trees."""
+        """Return whether the incarnation `node` is a neighbour, and so in this tree. No incarnation is in two trees."""
         host = self._host
         return node.name in host.tree.view.near and host.mesh.book.incarnation(node.name) == node.incarnation
 
     def _is_orphan(self) -> bool:
-        """Return whether more than f positions in a row above this node are empty, so that no new node can find it."""
+        """Return whether this node's nearest f + 1 ancestors are all gone, so that no new node can find it."""
         host = self._host
         view = host.tree.view
         return view.phase == "member" and view.path.count(".") >= host.tree.reach and not host.tree.ancestors
@@ -386,7 +386,7 @@ class LoCaMuMembership(DurableMembership):
         return () if host.settings.policy.resolves_split_brain else host.tree.staying_above
 
     def learn_ancestors(self, hello: Hello) -> None:
-        """Store the distant ancestors that are listed in the parent's hello, or in the contact's during a join."""
+        """Store the distant ancestors that are listed in the parent's handshake, or in the contact's during a join."""
         tree = self._host.tree
         view = tree.view
         if hello.sender in tree.ancestors[:1] or (not tree.ancestors and (view.contact or not self.lifecycle.begun)):
@@ -415,7 +415,7 @@ class LoCaMuMembership(DurableMembership):
 
     @property
     def is_member(self) -> bool:
-        """Whether this node is in its tree."""
+        """Whether this node has completed its join, and is a member of its tree."""
         return self._host.tree.view.phase == "member"
 
     def expelled(self, link: DurableLink) -> None:
@@ -429,7 +429,7 @@ class LoCaMuMembership(DurableMembership):
             host.perform(inputs.Expelled(link.peer))
 
     def is_wanted(self, name: ProcessId) -> bool:
-        """Return whether `name` is a near node, whose link state must survive while it is disconnected."""
+        """Return whether `name` is a neighbour, whose link state must survive while it is disconnected."""
         return name in self._host.tree.view.near
 
     def ask_to_join(self, contact: ProcessId) -> None:
@@ -466,8 +466,8 @@ class LoCaMuMembership(DurableMembership):
             host.log(logging.ERROR, "knows no node above it any more: start it and all below it afresh")
 
     def end_link_soon(self, peer: ProcessId) -> None:
-        """Have the next poll end the link to a node that is no longer near."""
+        """Have the next poll end the link to a node that is no longer a neighbour."""
         host = self._host
         view = host.tree.view
-        # Tell the peer whether it was evicted or is just no longer near. A peer that has left ignores the close code.
+        # Tell the peer whether it was evicted or is just no neighbour now. A peer that has left ignores the close code.
         self.ending_links[peer] = EVICTED if host.tree.is_near(view.path, view.near[peer].path) else PARTED

@@ -21,7 +21,7 @@ class TreeSide(NamedTuple):
 
     has_journal: bool
     running: int
-    """The number of near nodes that the node can reach, plus one for itself."""
+    """The number of neighbours that the node can reach, plus one for itself."""
 
 
 class Locate(msgspec.Struct, frozen=True):
@@ -29,13 +29,13 @@ class Locate(msgspec.Struct, frozen=True):
 
     names: tuple[str, ...]
     path: str | None = None
-    """The sender's position. It is empty while the sender is no member."""
+    """The sender's tree path. It is empty while the sender is not a member of a tree."""
     tunnel: TunnelEnds | None = None
     """If set, the query requests a tunnel. The reply is then an empty `Chunk`, once the tunnel reaches its target."""
     side: TreeSide | None = None
     """The strength of the sender's tree. It is set only in a query to a `join` address, see `older_tree`."""
     running: tuple[tuple[str, int], ...] = ()
-    """Some of the near nodes that the sender reaches, with incarnations; see `duplicate_names`."""
+    """The names and incarnations of some of the sender's reachable neighbours; see `duplicate_names`."""
 
 
 class Whereabouts(msgspec.Struct, frozen=True):
@@ -46,25 +46,31 @@ class Whereabouts(msgspec.Struct, frozen=True):
     gone: tuple[str, ...]
     """The queried nodes that have left or were evicted."""
     path: str
-    """The sender's position. It is empty if the sender is partitioned, since it may then have been replaced itself."""
+    """The sender's tree path. It is empty if the sender is partitioned, since the sender may have been replaced."""
     knows_caller: bool
     waiting: tuple[str, ...] = ()
     """The nodes that have opened half a tunnel to the answering node, and wait for the caller to open the rest."""
     root_contact: str = ""
     """The child through which a new root is joining.
 
-    That child must first connect to its near nodes on other branches.
+    That child must first connect to its neighbours on other branches.
     """
     replaced: tuple[str, ...] = ()
     """The queried nodes whose replacements are waiting to join at the answering node, which is a new root."""
     has_prevailed: bool = False
     """Whether the answering node is the root of another tree that wins the split brain, so the caller must rejoin."""
     side: TreeSide | None = None
-    """The strength of the answering root's tree, if it would abandon that tree for a larger one; see `unattended`."""
+    """The size and journals of the answering root's tree, if it would abandon that tree for a larger one.
+
+    See `unattended`.
+    """
     is_rootless: bool = False
     """Whether the sender is a bus that has lost all its ancestors."""
     namesake: str = ""
-    """A name that runs both in the caller's and in the answering node's tree. If set, all other fields are empty."""
+    """A node name that is in use both in the caller's and in the answering node's tree.
+
+    If it is set, all other fields are empty.
+    """
     lists_nobody: bool = False
     """Whether the sender's `join` list has no address but its own, so that it could not find another tree."""
     is_member: bool = False

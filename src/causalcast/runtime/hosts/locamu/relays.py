@@ -1,6 +1,6 @@
-"""`TreeRelays` connects near nodes that cannot dial each other, through the nodes between them.
+"""`TreeRelays` connects neighbours that cannot dial each other, through the nodes between them.
 
-A node keeps each message until all its near nodes have reported it. Say that a firewall lets a sensor reach its gateway
+A node keeps each message until all its neighbours have reported it. Say that a firewall lets a sensor reach its gateway
 but not the hub. Sensor and hub would keep everything for each other. So the sensor asks the gateway for a `tunnel` to
 the hub, and their link runs through that. The protocol sees an ordinary link, which happens to fail together with the
 gateway. All its guarantees therefore hold, also when the gateway is replaced, or when the firewall opens.
@@ -83,7 +83,7 @@ class TreeRelays:
 
     @contextlib.asynccontextmanager
     async def _extended(self, ends: TunnelEnds, through: Address) -> AsyncIterator[Rpc]:
-        """Yield an RPC that leads to the target. Raises `LinkError` and `TimeoutError`."""
+        """Yield an RPC that is relayed to the tunnel's target node. Raises `LinkError` and `TimeoutError`."""
         rpc = await self._mesh.open_rpc(through)
         try:
             async with asyncio.timeout(MEETING_S):
@@ -125,7 +125,7 @@ class TreeRelays:
             await self._meet(rpc, ends)
 
     def _may_speak_for(self, caller: ProcessId, ends: TunnelEnds) -> bool:
-        """Return whether `caller` is the tunnel's origin, or lies above it."""
+        """Return whether `caller` is the node that requested the tunnel, or an ancestor of that node."""
         near = self._tree().view.near
         origin_path = near[ends.origin].path if ends.origin in near else ends.origin_path
         caller_path = near[caller].path if caller in near else member_name(caller)

@@ -43,10 +43,10 @@ class ChunkReader(Protocol):
     """The consumer of the tunnel chunks that arrive on one RPC."""
 
     def take(self, chunk: Chunk) -> None:
-        """Process the next chunk."""
+        """Process the next chunk of tunnelled bytes."""
 
     def abort(self) -> None:
-        """React to the end of the RPC."""
+        """React to the end of the RPC that carries the tunnel."""
 
 
 class Splice:
@@ -81,7 +81,7 @@ class TunnelConnection(Connection[MemberLink]):
 
     @override
     def require_name(self, peer: ProcessId) -> None:
-        """Raise `LinkError` unless the tunnel was opened for `peer`, whose first relay has checked its certificate."""
+        """Raise `LinkError` unless the tunnel was opened for `peer`. Its first relay has checked the certificate."""
         if peer != self.peer:
             raise LinkError(f"{peer!r} sends through a tunnel that was opened for {self.peer!r}", REFUSED)
 
@@ -104,7 +104,7 @@ class Tunnel(asyncio.Transport):
         self._is_closing = False
 
     def take(self, chunk: Chunk) -> None:
-        """Process the next chunk of the other end."""
+        """Process the next chunk of bytes from the tunnel's other end."""
         self._credit += chunk.credit
         if self._unsent:
             self._send()
