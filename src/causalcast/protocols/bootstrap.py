@@ -36,7 +36,7 @@ class Seeker(NamedTuple):
     can_found: bool = True
     """False if the replying process is known never to bootstrap the group, whatever its rank."""
     send_only: bool = False
-    """Whether the process only sends. It then ranks last for bootstrap, since it has no state to give to joiners."""
+    """Whether the process is a send-only member. It then ranks last for bootstrap, as it has no state for joiners."""
     incarnation: int = 0
     """The incarnation number, which breaks the tie between two bootstrap candidates with one name."""
 

@@ -86,7 +86,8 @@ def deployed(stack: Stack, *, is_sparse: bool = False) -> Stack:
         kind = layer.func if isinstance(layer, partial) else layer
         given = layer.keywords if isinstance(layer, partial) else {}
         declared = getattr(kind, "DEPLOYED", {}) | (getattr(kind, "DEPLOYED_SPARSE", {}) if is_sparse else {})
-        # A user's subclass inherits `DEPLOYED`, but its own `__init__` may not accept these parameters.
+        # A user's subclass of a layer inherits the parameter values for real networks (`DEPLOYED`), but its constructor
+        # may not accept them.
         values |= {name: value for name, value in declared.items() if name not in given and name in _defaults(layer)}
     return configured(stack, values) if values else stack
 

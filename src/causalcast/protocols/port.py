@@ -77,7 +77,7 @@ def _may_contain_frames(kind: type) -> bool:
     """Return whether the struct `kind` may nest messages: a field is neither a scalar nor a collection of scalars."""
     try:
         hints = [field.type for field in msgspec.structs.fields(kind)]
-    except NameError, AttributeError, TypeError:  # the annotation names a type that is not importable at run time
+    except NameError, AttributeError, TypeError:  # a field's type cannot be imported at run time
         return True
     for hint in hints:
         if get_origin(hint) in _COMPOSITES and get_args(hint):
@@ -124,7 +124,7 @@ class Port(Protocol):
 
     @property
     def name(self) -> ProcessId:
-        """The identity of the process."""
+        """The name that identifies this process in its group."""
 
     @property
     def random(self) -> Random:
@@ -214,7 +214,7 @@ class Process(Protocol):
         """
 
     def leave(self) -> None:
-        """Stop being a member. Complete when `MembershipChanged` names this process among the left."""
+        """Begin to leave the group. The leave is complete when `MembershipChanged` lists this process in `left`."""
 
     def suspect(self, peer: ProcessId) -> None:
         """Handle the suspicion, by a failure detector or an operator, that `peer` has crashed. It may be wrong."""

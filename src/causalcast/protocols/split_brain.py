@@ -26,10 +26,10 @@ judge by identical values. Source: ours.
 from typing import Final, NamedTuple
 
 SPLIT_BRAIN_S: Final = 20.0
-"""How long a bus in a split brain waits for the other group to join this group, before it joins the other instead.
+"""How long a bus in a split brain waits for the losing group to join its own, before it joins that group instead.
 
-This applies to a group at one of the bus's seed addresses. That group may be unable to dial this group, as with NAT,
-while this direction is known to work.
+This applies to a group at one of the bus's seed addresses. That group may be unable to dial the bus, as with NAT, while
+the bus is known to reach it.
 """
 
 

@@ -67,7 +67,7 @@ class Stack:
     session_links: bool = False
     """Whether the stack uses session links, which report failures, instead of retransmitting links: see `port`."""
     topics: bool = False
-    """Whether the stack carries topics."""
+    """Whether the protocol stack supports publishing to topics."""
     topic_message: type[WireMessage] | None = None
     """The envelope type for a topic's messages, if each topic runs as a separate group over shared links (see
     `topics`). It is also in `wire_types`.
@@ -77,9 +77,9 @@ class Stack:
     recovers: bool = False
     """Whether the stack's processes can be restored from a snapshot: the ordering is `Recoverable`."""
     one_order: bool = False
-    """Whether topics are only labels within one causal order, so a member has one message counter for all topics."""
+    """Whether all topics share one causal order, so that a member has one message counter for all topics."""
     survives_crashes: bool = True
-    """False for baselines without repair, which guarantee agreement (P2) only in runs without a crash."""
+    """Whether a crash's survivors deliver the same messages (agreement, P2). False for baselines without repair."""
     sockets: Literal["service", "fixed", "experiment"] = "experiment"
     """The stack's suitability for deployment on a real network: see `SOCKETS`."""
     across_topics: bool = False
@@ -87,7 +87,7 @@ class Stack:
     evicts: bool = False
     """Whether the stack's members permanently evict a member that their host reports through `suspect`."""
     offers: frozenset[Capability] = frozenset()
-    """The stack's capabilities that no other field implies."""
+    """The protocol stack's capabilities that cannot be derived from its other fields."""
 
     @property
     def capabilities(self) -> frozenset[Capability]:
@@ -119,7 +119,7 @@ class Stack:
 
     @property
     def orders_plain_topics(self) -> bool:
-        """Whether the stack guarantees causal order across topics while no topic has a scope, a LoCaMu feature."""
+        """Whether the stack guarantees causal order across topics, if no topic is limited to a LoCaMu subtree."""
         return self.orders_topics
 
     @property
@@ -193,7 +193,10 @@ class StackProcess(BaseProcess):
     __slots__ = ("_receivers", "_topics", "dissemination", "membership", "ordering", "rules")
 
     takes_runs = True
-    """Whether a host may pass message batches straight to `ordering`. False in a wrapper that observes `receive`."""
+    """Whether a host may pass message batches straight to the ordering layer, bypassing `receive`.
+
+    A subclass that must see each message in `receive` sets this to false.
+    """
 
     def __init__(self, membership: Membership, dissemination: Dissemination, ordering: Ordering) -> None:
         self.membership = membership
@@ -215,7 +218,7 @@ class StackProcess(BaseProcess):
         self._receivers[topics.message] = topics.receive
 
     def route(self, kind: type[WireMessage], receiver: Callable[[ProcessId, Any], None]) -> None:
-        """Hand messages of a kind that no layer knows to `receiver`."""
+        """Route received messages of the wire type `kind`, which no layer handles, to the callback `receiver`."""
         self._receivers[kind] = receiver
 
     def follow_rules_of(self, release: Release) -> None:
@@ -224,7 +227,7 @@ class StackProcess(BaseProcess):
         See `protocols.earlier`.
         """
         if release != self.rules:
-            from causalcast.protocols import earlier  # noqa: PLC0415 - it extends the layers, which import this module
+            from causalcast.protocols import earlier  # noqa: PLC0415 - a top-level import would make a cycle
 
             earlier.change_rules(self, self.rules, release)
             self.rules = release
@@ -393,7 +396,7 @@ class RelayingProcess(StackProcess):
 
 
 class LabellingProcess(StackProcess):
-    """A process whose ordering layer treats topics as labels within one causal order: see `Stack.one_order`."""
+    """A process whose ordering layer puts all topics in one causal order: see `Stack.one_order`."""
 
     __slots__ = ()
 

@@ -25,14 +25,14 @@ from typing import Final
 from causalcast.model import ProcessId
 
 MAJORITY_LEAD_S: Final = 4.0
-"""How much longer than the grace period a bus waits to evict alone, so that a majority's eviction comes first.
+"""How long after the grace period a bus waits before it evicts an unreachable member without a majority.
 
-Otherwise a partition that heals at this moment could leave one member that has evicted all others, and none that has
-evicted it. All others would then have to join again.
+The delay lets a majority's eviction come first. Otherwise a partition that heals at this moment could leave one member
+that has evicted all others, and none that has evicted it. All others would then have to join again.
 """
 
 OUTNUMBERED_S: Final = 86_400.0
-"""The eviction timeout at a LoCaMu node that reaches fewer nodes than it has lost, and so may be in a minority."""
+"""The eviction timeout at a LoCaMu node that reaches fewer nodes than are unreachable, so may be in a minority."""
 
 
 def should_evict(silent_s: float, *, is_expected_back: bool, is_full: bool, grace_s: float | None) -> bool:

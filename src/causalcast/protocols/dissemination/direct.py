@@ -26,7 +26,7 @@ class Direct(Dissemination):
 
     @override
     def receive(self, sender: ProcessId, message: Any) -> None:
-        """Pass `message` up; raises `ProtocolViolationError` if `sender` is not the message's origin."""
+        """Pass `message` to the ordering layer. Raises `ProtocolViolationError` if `sender` is not its origin."""
         if message.origin != sender:
             raise ProtocolViolationError(f"{sender!r} sent a message in the name of {message.origin!r}")
         self.upward(message)

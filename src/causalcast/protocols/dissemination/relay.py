@@ -39,7 +39,7 @@ TRIM_MESSAGES: Final = 64
 
 OFFER_TIMER: Final = "relay.offer"
 OFFER_DELAY_NS: Final = 100_000_000
-"""How long to gather messages of a suspected origin before one offer announces them to the other members."""
+"""How long to collect the messages of a member suspected of a crash, before offering to relay them to the others."""
 
 
 class Offer(WireMessage, frozen=True, array_like=True, gc=False, omit_defaults=True, tag=91):
@@ -92,7 +92,7 @@ class RelayWindow:
         return True
 
     def after(self, origin: ProcessId, counter: int) -> list[Any]:
-        """The messages above `counter`, in order."""
+        """Return the buffered messages of `origin` whose counters are above `counter`, in order."""
         ahead = [self.ahead[each] for each in sorted(self.ahead) if each > counter]
         return [
             TaggedMessage(origin, before + 1, ((origin, before),), kept) if type(kept) is bytes else kept
@@ -101,7 +101,7 @@ class RelayWindow:
         ] + ahead
 
     def trim(self, stable: int, most: int, most_bytes: int) -> None:
-        """Drop the messages up to `stable`, and the oldest messages beyond `most` messages or `most_bytes` bytes."""
+        """Drop the buffered messages up to the counter `stable`, and the oldest beyond `most` or `most_bytes`."""
         messages = self.messages
         while messages or self.ahead:
             count = max(stable - self.dropped, len(messages) + len(self.ahead) - most, self.size > most_bytes)
@@ -159,7 +159,10 @@ class Relay(Direct):
 
     @override
     def receive(self, sender: ProcessId, message: Any) -> None:
-        """Pass a message up and keep it, or answer an offer or request. Raises `ProtocolViolationError`."""
+        """Pass a broadcast to the ordering layer and buffer it, or answer an offer or a request to relay messages.
+
+        Raises `ProtocolViolationError`.
+        """
         kind = type(message)
         if kind is self._counted and message.origin == sender and sender not in self.suspected:
             window = self._windows[sender]
@@ -222,7 +225,7 @@ class Relay(Direct):
 
     @override
     def timer(self, timer: Timer) -> None:
-        """Announce the relayable messages that have arrived since the offer timer was set."""
+        """Offer to relay the messages of suspected members that have arrived since this timer was set."""
         origins = sorted(self._to_offer)
         self._to_offer = set()
         for origin in origins:
@@ -243,7 +246,7 @@ class Relay(Direct):
             self._port.send((sender,), Want(origin, window.last))
 
     def snapshot(self) -> RelayState:
-        """Return the relay's buffers and suspicions for a snapshot."""
+        """Return for a snapshot the messages buffered for relaying, and the members that are suspected of a crash."""
         windows = [
             (origin, window.dropped, list(map(_encode, window.after(origin, 0))))
             for origin, window in sorted(self._windows.items())

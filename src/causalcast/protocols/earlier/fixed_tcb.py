@@ -37,7 +37,8 @@ def message_of(message: WireMessage, sender: ProcessId) -> WireMessage:
             return _dotted(message) if message.origin == sender else Carried((_dotted(message),))
         case Phantom():
             return _spoken(message)
-    # `tcb-dynamic` has no relay offers or requests, so an empty message takes over the frame's sequence number.
+    # `tcb-dynamic` has no messages that offer or request relaying. Replace such a message with an empty one, so that
+    # its frame's sequence number stays in use.
     return Carried(())
 
 

@@ -30,7 +30,7 @@ class EarlierOrdering(TreeOrdering, Earlier):
 
 
 class EarlierNeighbourhood(Neighbourhood, Earlier):
-    """LoCaMu before 0.7.0, in which every neighbour's first report is awaited, even if it joined below this node."""
+    """LoCaMu before 0.7.0, in which a node awaits every neighbour's initial counters, even from a new descendant."""
 
     __slots__ = ()
     before = (0, 7)
@@ -71,7 +71,7 @@ class EarlierRouting(RoutedLoCaMu, Earlier):
 
     @override
     def _unname_the_vouched(self) -> None:
-        """Do nothing: before 0.6.0, an unreached child stays in a topic's route after an ancestor confirms for it."""
+        """Do nothing: before 0.6.0, topics still tracked an unreached child after an ancestor acknowledged for it."""
 
     @override
     def _needs_tombstone(self, path: str, topic: str) -> bool:

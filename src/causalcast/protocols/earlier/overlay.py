@@ -28,7 +28,10 @@ class EarlierPlumtree(Plumtree, Earlier):
 
 
 class EarlierCPTCast(CPTCast, Earlier):
-    """CPTCast before 0.10.0: a duplicate prunes only an eager (tree) link, which sends its queued messages in full."""
+    """CPTCast before 0.10.0, in which a duplicate message prunes a link only if it is an eager (tree) link.
+
+    An eager link also sends its queued messages with their payloads.
+    """
 
     __slots__ = ()
     before = (0, 10)

@@ -17,15 +17,18 @@ class Earlier:
     __slots__ = ()
 
     before: ClassVar[Release]
-    """The first release whose protocol rules equal today's for this class, so that its replay needs no override."""
+    """The first release that has today's protocol rules for this class. Only older journals need this subclass."""
     rules: ClassVar[Release]
-    """The release whose protocol rules the replay follows, which is always earlier than `before`."""
+    """The release whose protocol rules a journal replay follows. It is always earlier than `before`."""
     live: ClassVar[type]
-    """The class that the object has outside the replay. It may be a subclass of the first base."""
+    """The class to switch the object back to after a journal replay. It may extend this class's first base."""
 
 
 def follow(part: object, earlier: type[Earlier], release: Release) -> None:
-    """Have `part` follow the rules of `release`, if it is an instance of the live class that `earlier` extends."""
+    """Switch the class of the protocol component `part`, so that it follows the rules of `release`.
+
+    `earlier` is the subclass with the old rules. Nothing happens unless `part` is an instance of its first base.
+    """
     if isinstance(part, earlier.__bases__[0]):
         live = part.live if isinstance(part, Earlier) else type(part)
         overrides: type = earlier

@@ -26,7 +26,10 @@ _UNKNOWN: Final = DepartedVoter(None, may_vote=False)
 
 
 class EarlierMembership(DotMembership, Earlier):
-    """Membership before 0.10.0, which reports a shutdown at once. Before 0.6.0, an unknown member cannot fetch dots."""
+    """The membership layer before 0.10.0, which does not delay its eviction report for a member that has shut down.
+
+    Before 0.6.0, it also ignores repair requests from unknown members.
+    """
 
     __slots__ = ()
     before = (0, 10)
@@ -113,7 +116,9 @@ class EarlierVotes(Votes, Earlier):
             return super()._is_majority(voters, name, accused)
         electorate = self._electorate()
         this_side = electorate.present - accused
-        # A departed member still counts in the electorate if it is unknown which members it could not reach.
+        # Before 0.6.0, a departed member's last vote counts only if it names the member to be evicted and no
+        # unsuspected member. Otherwise treat that vote as unknown, so that the departed member only enlarges the
+        # electorate.
         departures = {
             leaver: each if name in (absent := each.absent or ()) and this_side.isdisjoint(absent) else _UNKNOWN
             for leaver, each in electorate.departures.items()
@@ -162,7 +167,7 @@ class EarlierWants(Wants, Earlier):
 
 
 class EarlierJoins(Joins, Earlier):
-    """Joins before 0.1.1: a joiner needs an acknowledgement from every member, each with all dots that it lacks."""
+    """Joins before 0.1.1: every member must acknowledge a join, and sends along all dots that the joiner lacks."""
 
     __slots__ = ()
     before = (0, 1, 1)
@@ -185,11 +190,11 @@ class EarlierPaging(Paging, Earlier):
 
     @override
     def mark(self) -> None:
-        """Keep all messages in memory."""
+        """Page nothing out: releases before 0.1.1 keep all unstable messages in memory."""
 
 
 def change_rules(process: StackProcess, old: Release, new: Release) -> None:
-    """Have `process` follow the rules of `new` in place of `old`, if it runs `tcb-dynamic`."""
+    """Switch a `tcb-dynamic` process from the protocol rules of the release `old` to those of the release `new`."""
     if not isinstance(membership := process.membership, DotMembership):
         return
     follow(membership, EarlierMembership, new)

@@ -40,7 +40,7 @@ class EarlierHeirs(Heirs, Earlier):
 
     @override
     def offer(self, topic: PubSubTopic, suspected: int) -> None:
-        """Do nothing, since these earlier releases do not invite peers to request missing messages."""
+        """Do nothing, since before 0.11.0 a member that has unsubscribed does not offer its messages for repair."""
 
 
 class EarlierBorrowing(Borrowing, Earlier):
@@ -55,7 +55,10 @@ class EarlierBorrowing(Borrowing, Earlier):
 
 
 class EarlierRepairer(Repairer, Earlier):
-    """VCube-PS repair before 0.7.0: each link outage queries all members in all topics, and sends no invitations."""
+    """VCube-PS repair before 0.7.0: each link outage queries all members in all topics for missing messages.
+
+    A member never invites its peers to request the messages that they may have missed.
+    """
 
     __slots__ = ()
     before = (0, 7)
@@ -76,7 +79,7 @@ class EarlierRepairer(Repairer, Earlier):
 
     @override
     def _invite_after_lapse(self, topic: PubSubTopic, peer: int) -> None:
-        """Do nothing, since these earlier releases do not invite peers to request missing messages."""
+        """Do nothing, since releases before 0.7.0 do not invite peers to request missing messages."""
 
 
 class EarlierCatchUp(CatchUp, Earlier):

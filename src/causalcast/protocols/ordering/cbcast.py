@@ -27,7 +27,7 @@ from causalcast.protocols.port import BroadcastMessage, CarriedMessage, Port, Ti
 
 
 class VectorMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=3):
-    """A message with the version vector of its past and itself, in roster order."""
+    """A message with the version vector of its causal past and itself. The entries follow the list of members."""
 
     counts: tuple[int, ...]
     payload: bytes
@@ -54,7 +54,10 @@ class CBCAST:
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (VectorMessage,)
     lists_dots = True
-    """Whether tags also list their vector's entries as dots. Benchmarks omit them, as the published algorithms do."""
+    """Whether causal tags also list their version vector's entries as dots (origin and counter).
+
+    Benchmarks omit these lists, as the published algorithms do.
+    """
 
     def __init__(self, port: Port, membership: StaticMembership, dissemination: Direct) -> None:
         roster = membership.roster

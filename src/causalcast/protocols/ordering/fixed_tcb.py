@@ -98,12 +98,12 @@ class TCB:
         self._dissemination = dissemination
         self._me = membership.name
         self._my_slot = roster.slot(membership.name)
-        # The application's state (algorithm 8 of the thesis): the messages that it has consumed.
+        # The application's state (algorithm 8 of Younes 2023): the messages that the application has consumed.
         self._context: dict[ProcessId, int] = {}
         self._taken = [0] * size
         self._idle = Idle(port, PHANTOM_TIMER, size)
         self._phantoms_sent = 0
-        # The middleware's state (algorithm 9 of the thesis): the causal graph and the version vectors.
+        # The middleware's state (algorithm 9 of Younes 2023): the causal graph and the version vectors.
         self._graph: dict[RawDot, GraphNode] = {}
         """The causal graph: the dots that are not stable yet, or whose `Stable` event has not been consumed."""
         self._delivered = [0] * size
@@ -390,7 +390,7 @@ class TCB:
             self._settle()
 
     def _settle(self) -> None:
-        """Report the messages that have become stable, after the minimum of the vectors has changed."""
+        """Report the messages that have become stable, after the minimum of the acknowledged vectors has risen."""
         before = self._stable
         self._stable = self._lanes.unpack(self._all_have.lowest)
         self._meter.count += len(before)
@@ -419,7 +419,8 @@ class TCB:
         """
         others = [slot for slot in range(len(self._roster)) if slot != self._my_slot] or [self._my_slot]
         heard = {slot: self._lanes.pack(self._heard[slot]) if self._deliveries else 0 for slot in others}
-        # Use a full binary tree, so that each member's acknowledgement costs an equal number of `operations`.
+        # Compute the minimum of the members' vectors in a full binary tree, so that each member's acknowledgement costs
+        # an equal number of `operations`.
         return Minima(self._lanes, heard, self._meter, 1 << (len(self._roster) - 1).bit_length())
 
     def _widen(self) -> None:

@@ -46,7 +46,7 @@ class GraphNode(msgspec.Struct, eq=False, gc=False):
     bits: int = 0
     """While the message is blocked: a bit set of the origins of its undelivered predecessors."""
     index: int = 0
-    """The position in the order of delivery at this process."""
+    """This message's position in the local order of delivery."""
     past: int = 0
     """Once the message is delivered: the packed version vector of the message and its causal past."""
     tag: Tag | None = None
@@ -57,7 +57,7 @@ class GraphNode(msgspec.Struct, eq=False, gc=False):
     missing: list[RawDot] | None = None
     """While the message is blocked: the predecessors that were not delivered when it arrived."""
     succ: list[GraphNode] | None = None
-    """Until the message is delivered: the nodes that are blocked on it."""
+    """The graph nodes that are blocked on this message, until it is delivered."""
 
 
 def kept_words_of(graph: Mapping[RawDot, GraphNode], packed_words: int) -> int:

@@ -63,8 +63,10 @@ class PrintedNode:
         self.dot = dot
         self.stage = SLOT
         self.bits = 0
-        """A bit set of members. While the dot is blocked, it has the origins of the undelivered predecessors. After
-        delivery, it has the members from which no causally later message has been delivered yet.
+        """A bit set of members, whose meaning depends on this dot's stage.
+
+        While the dot is blocked, the set has the origins of its undelivered predecessors. After delivery, it has the
+        members from which no causally later message has been delivered yet.
         """
         self.predecessors: list[PrintedNode] = []
         self.successors: list[PrintedNode] = []
@@ -223,7 +225,11 @@ class PrintedTCBDelivery:
         return sum(4 + 2 * len(node.predecessors) + 2 * len(node.successors) for node in self._graph.values())
 
     def words(self) -> int:
-        """Return all words of metadata: `printed_words`, plus the vector, the contexts and bit sets beyond one word."""
+        """Return the size of all metadata in words.
+
+        This is the published count (`printed_words`), plus the version vector, the causal contexts, and the part of
+        each bit set beyond one word.
+        """
         members = len(self._roster)
         further_bit_words = (members - 1) // WORD_BITS * len(self._graph)
         waiting_dots = sum(len(node.message.context) for node in self._graph.values() if node.message is not None)
@@ -289,7 +295,7 @@ class PrintedTCB(PrintedTCBDelivery):
 
     @override
     def timer(self, timer: Timer) -> None:
-        """Send the causal context as a phantom (acknowledgement), unless a broadcast has carried it since."""
+        """Send the causal context as a phantom (acknowledgement), unless a broadcast has already carried it."""
         if self._idle.must_speak(timer):
             self._phantoms_sent += 1
             counter = self._delivered[self._me] + 1

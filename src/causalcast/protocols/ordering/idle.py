@@ -5,10 +5,10 @@ from typing import Final
 from causalcast.protocols.port import Port, Timer
 
 PHANTOM_DELAY_NS: Final = 50_000_000
-"""How long an idle member of a small group waits before it acknowledges consumed messages with a phantom."""
+"""How long an idle member of a small group waits before it sends an explicit acknowledgement (phantom)."""
 
 PHANTOM_SHARE_NS: Final = 10_000_000
-"""The delay per member before an idle member acknowledges, so a large group sends at most 100 phantoms a second."""
+"""An idle member's delay before it acknowledges, per group member: at most 100 acknowledgements a second in all."""
 
 
 def phantom_delay_ns(members: int) -> int:
@@ -17,7 +17,7 @@ def phantom_delay_ns(members: int) -> int:
 
 
 def gathering_ns(members: int) -> int:
-    """Return the part of the acknowledgement delay that is reserved for the member that gathers and relays them all."""
+    """Return the part of the acknowledgement delay that is reserved for a relay to gather all acknowledgements."""
     return phantom_delay_ns(members) // 3
 
 
@@ -35,7 +35,7 @@ class Idle:
         self._port = port
         self._timer = timer
         self.is_collected = False
-        """Whether a relay gathers this process's acknowledgements, which are then sent earlier to offset its delay."""
+        """Whether a relay gathers this process's acknowledgements. They are then sent earlier, to offset the relay."""
         self.news = False
         """Whether a consumed message has yet to be acknowledged.
 

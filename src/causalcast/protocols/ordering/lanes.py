@@ -139,7 +139,10 @@ class Minima:
     __slots__ = ("_first", "_lanes", "_meter", "_tree")
 
     def __init__(self, lanes: Lanes, vectors: Mapping[int, int], meter: Meter, slots: int) -> None:
-        """Build a tournament tree of `slots` leaves from `vectors`, keyed by leaf. Missing leaves are ignored."""
+        """Build a tournament tree with `slots` leaves that tracks the element-wise minimum of the packed `vectors`.
+
+        `vectors` is keyed by leaf index. A leaf without a vector does not affect the minimum.
+        """
         nobody = lanes.guard - (lanes.guard >> (lanes.width - 1))
         tree = [nobody] * slots + [vectors.get(slot, nobody) for slot in range(slots)]
         for index in range(slots - 1, 0, -1):
@@ -150,7 +153,7 @@ class Minima:
         self._tree = tree
 
     def put(self, slot: int, vector: int) -> bool:
-        """Replace the vector of the leaf `slot`, and return whether the overall minimum has changed."""
+        """Replace the vector at the leaf index `slot`, and return whether the minimum of all vectors has changed."""
         tree = self._tree
         lanes = self._lanes
         guard = lanes.guard
@@ -159,7 +162,8 @@ class Minima:
         tree[index] = vector
         while index > 1:
             self._meter.count += 2 * lanes.words
-            # This inlines `Lanes.meet`, with a shortcut for the common case that the sibling is the minimum.
+            # Take the element-wise minimum of two sibling vectors. This inlines `Lanes.meet`, with a shortcut for the
+            # common case that the unchanged sibling is the minimum.
             other = tree[index ^ 1]
             index >>= 1
             if not other or (larger := ((vector | guard) - other) & guard) == guard:
@@ -185,7 +189,7 @@ class Minima:
             if tree[index ^ 1] >> lanes.shifts[column] & lanes.mask < count:
                 return False
             index >>= 1
-            # The updated child had the smaller count in this entry, so the parent's minimum rises by one.
+            # In the tree of minima, the incremented child had the smaller count, so its parent's count rises by one.
             tree[index] += lanes.units[column]
         return True
 
@@ -205,7 +209,7 @@ class Minima:
         return self._tree[self._first + slot ^ 1] >> lanes.shifts[column] & lanes.mask
 
     def of(self, slot: int) -> int:
-        """Return the packed vector at the leaf `slot`."""
+        """Return the packed version vector that is stored at the leaf index `slot` of the tournament tree."""
         return self._tree[self._first + slot]
 
     @property

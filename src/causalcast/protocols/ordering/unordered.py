@@ -36,7 +36,7 @@ class UnorderedState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Unordered:
-    """Delivery on arrival for one process."""
+    """An ordering layer that delivers each message as soon as it arrives, without causal order."""
 
     wire_types: ClassVar[tuple[type[BroadcastMessage], ...]] = (PlainMessage,)
 

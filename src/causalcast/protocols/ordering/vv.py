@@ -92,7 +92,7 @@ class VV(CBCAST):
         return message.counts
 
     def _delivered_one(self, slot: int, tag: Tag) -> None:
-        """Handle the delivery of a message from the member `slot`. This class has no stability, so it does nothing."""
+        """A hook for subclasses that track stability, called after a delivery from the member with the index `slot`."""
 
     @override
     def words(self) -> int:

@@ -62,7 +62,7 @@ class StableVV(VV):
         self._matrix: list[Sequence[int]] = [(0,) * size] * size
         self._matrix[self._my_slot] = self._delivered
         self._lowest = [0] * size
-        """For each origin, the index of a member that has acknowledged the fewest of its messages."""
+        """For each origin, the index of the member that has acknowledged the fewest messages of that origin."""
         self._stable = [0] * size
         self._unstable: dict[tuple[int, int], tuple[int, Tag]] = {}
         """The delivery position and tag of each unstable message, by member index and counter (the thesis's SMap)."""
@@ -114,7 +114,8 @@ class StableVV(VV):
     def _apply_phantom(self, slot: int) -> None:
         counts = self._phantoms[slot]
         if counts[slot] <= self._delivered[slot]:
-            # This acknowledgement may be older than the member's recorded vector, so take the element-wise maximum.
+            # A queued acknowledgement may be older than the vector recorded for its sender, so take the element-wise
+            # maximum of both.
             self._update(slot, tuple(map(max, counts, self._matrix[slot])))
             del self._phantoms[slot]
 
@@ -183,7 +184,7 @@ class StableVV(VV):
         return super().printed_words() + size * size + self._counted_messages() * (2 + self._vectors * size)
 
     def _counted_messages(self) -> int:
-        """Return the number of unstable messages that `printed_words` counts, which the thesis calls K."""
+        """Return the number of unstable messages in the metadata size (`printed_words`), which Younes 2023 calls K."""
         return len(self._unstable)
 
     @override

@@ -145,8 +145,8 @@ class Evictions:
         )
         leavers = [other for other in members.left_and_taken() if other != name]
         if leavers and node.message is not None:
-            # A leaving member still delivers the dots that precede each acknowledgement of its leave (`Farewell`).
-            # These dots may depend on the evicted member's dots in this report.
+            # Send the eviction report to leaving members too. They still deliver the dots that precede each
+            # acknowledgement of their leave (`Farewell`), which may depend on the evicted member's dots in the report.
             self._membership.port.send(leavers, node.message)
 
     def carry(self, names: Sequence[ProcessId]) -> None:
@@ -157,7 +157,7 @@ class Evictions:
         ledger = self._ledger
         leave = ledger.graph.nodes.get(ledger.last_own_change)
         if leave is None:
-            return  # the leave is stable, so every member has its causal past
+            return  # this process's leave is stable, so every member has the dots that precede it
         known = ledger.graph.dots_of(self._members.evicting.keys(), ())
         dots = tuple(dot for dot in known if ledger.is_in(leave.past, (column_of(dot), dot.counter)))
         if dots:
@@ -174,7 +174,8 @@ class Evictions:
         if self._has_taken_join_of(message.origin):
             self._record_carried(message.carried)
         if not members.is_evicted(name):
-            # Start the eviction first, because accepting the carried dots may make `message` itself deliverable.
+            # Start the eviction before accepting the dots that its report carries, because they may make the report
+            # itself deliverable.
             self.begin(name, may_wait=True)
         for dot in message.carried:
             if dot.origin != members.name:
@@ -192,7 +193,7 @@ class Evictions:
         self._carried.update((column_of(dot), dot.counter) for dot in dots)
 
     def delivered(self, message: EvictDot) -> None:
-        """Count a delivered eviction report. Delivery implies that this process has every dot that its sender had."""
+        """Count a delivered eviction report. Its delivery implies that this process has every dot of the reporter."""
         eviction = self._members.evicting.get(message.member)
         if eviction is not None:
             eviction.reporters.add(message.origin)
@@ -242,7 +243,10 @@ class Evictions:
         return candidates
 
     def _together(self, name: ProcessId, going: list[ProcessId]) -> list[ProcessId]:
-        """Return `name` and the members of `going` that must be evicted together; empty if a report is missing."""
+        """Return `name` and the members of `going` whose evictions must be decided together with its eviction.
+
+        The result is empty if an eviction report is still missing.
+        """
         members = self._members
         found = [name]
         rest = [other for other in going if other != name]
@@ -251,8 +255,8 @@ class Evictions:
             further = [other for other in rest if other not in eviction.reporters and other not in eviction.excused]
             if not further:
                 continue
-            # If the join of this member under eviction is not delivered here, only eviction reports from all members
-            # can prove that the join is lost.
+            # If a member is being evicted before its join is delivered here, only eviction reports from all members can
+            # prove that its join is lost.
             if each not in members.others:
                 return []
             found += further

@@ -40,15 +40,15 @@ class ColumnSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     count: int
     digest: int
-    """The digest of the last delivered dot; 0 if it is unknown."""
+    """The digest of the last dot that was delivered from this origin's sequence; 0 if it is unknown."""
     stable: int
     stable_digest: int
     runs: Runs
-    """The counter of the first dot and the number of each remembered run (incarnation) of the column's member."""
+    """The remembered incarnations (runs) of this origin: for each, the counter of its first dot and its number."""
     final: bool
-    """Whether this history summary's author has seen the origin leave or be evicted, so its count of dots is final."""
+    """Whether the reporting member has seen this origin leave or be evicted, so that the origin's count is final."""
     heard: int = 0
-    """How many of this origin's dots the recipient of this history summary has acknowledged."""
+    """How many of this origin's dots the member that receives the history summary is known to have acknowledged."""
 
 
 class HistorySummary(msgspec.Struct, frozen=True):
@@ -57,41 +57,56 @@ class HistorySummary(msgspec.Struct, frozen=True):
     name: str
     columns: dict[str, ColumnSummary]
     evicts: bool = False
-    """Whether the author of the summary regards its recipient as departed, or is evicting the recipient."""
+    """Whether the member that sends this history summary regards the receiver as departed, or is evicting it."""
     refused: tuple[tuple[str, int, int], ...] = ()
     """The dots that were rejected because their causal past lacked a dot that their origin had acknowledged earlier.
 
     Each is given by its column (per-origin sequence), counter and digest.
     """
     decided: dict[str, int] = {}
-    """For each dot sequence, the counter of a committed but unstable dot that must survive the author's eviction."""
+    """For each origin's sequence, the counter of a committed but unstable dot.
+
+    That dot must survive an eviction of the member that sends this history summary.
+    """
 
 
 class Findings(msgspec.Struct, frozen=True):
     """The evidence that a member's history is invalid, given another member's summary. Field names are on the wire."""
 
     evicted: bool = False
-    """Whether the other member has evicted the examined member, or has begun to evict it."""
+    """In a comparison of two members' histories: whether the peer has evicted this member, or has begun to."""
     lacks: tuple[str, ...] = ()
-    """The columns (per-origin sequences) in which the other member has a stable dot that the examined member lacks."""
+    """In a comparison of two members' histories: the sequences in which this member lacks a stable dot of the peer."""
     discarded: bool = False
-    """Whether the examined member has a dot that its peer discarded when the dot's origin left or was evicted."""
+    """In a comparison of two members' histories: whether this member has a dot that the peer has discarded.
+
+    The peer discarded the dot when the dot's origin left or was evicted.
+    """
     newer: bool = False
-    """Whether the examined member has the later incarnation at the fork, or a dot that retracts an acknowledgement."""
+    """In a comparison of two members' histories: whether this member is on the newer branch of a fork.
+
+    It is if its dot at the fork comes from a later incarnation, or if it has a dot that retracts an acknowledgement.
+    """
     behind: bool = False
-    """Whether the examined member has fewer dots than its peer knows it to have had, which shows a rollback."""
+    """In a comparison of two members' histories: whether this member has lost dots in a rollback of its state.
+
+    It then has fewer dots than the peer knows it to have had.
+    """
     differs: bool = False
-    """Whether the two compared members have different dots with the same origin and counter."""
+    """Whether two members whose histories are compared have different dots with the same origin and counter."""
     has_all_of: tuple[str, ...] = msgspec.field(default=(), name="holds")
-    """The origins from which the examined member certainly has every message that its peer has."""
+    """In a comparison of two histories: the origins from which this member surely has all the peer's messages."""
     covers: bool = True
-    """Whether the examined member, as far as it can tell, has every message that its peer has."""
+    """In a comparison of two members' histories: whether this member seems to have every message that the peer has."""
     undoes: bool = False
-    """Whether the examined member is evicting its peer while it lacks a dot that the peer has committed."""
+    """In a comparison of two members' histories: whether this member is evicting the peer but lacks a committed dot.
+
+    The peer has committed that dot, so the eviction would undo the commit.
+    """
 
     @property
     def is_forked(self) -> bool:
-        """Whether the two histories have diverged in a way that an eviction alone does not explain."""
+        """Whether two members' message histories have diverged in a way that an eviction alone does not explain."""
         return self.newer or self.behind or self.differs
 
 
@@ -102,7 +117,7 @@ class ForkVerdict(Enum):
     YIELD = "give way"
     PREVAIL = "prevail"
     CONFLICT = "conflict"
-    """Both members continue separately, each with its own history, until an operator resolves the fork."""
+    """Neither member of a forked group resyncs. Each keeps its own history until an operator resolves the fork."""
 
 
 def column_summary(members: MemberTable, ledger: DotLedger, column: str) -> ColumnSummary | None:
@@ -140,7 +155,7 @@ def fate(members: MemberTable, ledger: DotLedger, column: str, counter: int, dig
 
 
 def _evicts(members: MemberTable, ledger: DotLedger, name: ProcessId) -> bool:
-    """Whether `name` has gone, or is being evicted, at this process."""
+    """Whether this process regards the member `name` as departed, or is evicting it."""
     return (
         name in members.gone or name in members.evicting or name in members.final_counts or name in ledger.history.ends
     )
@@ -166,7 +181,7 @@ def summary(members: MemberTable, ledger: DotLedger, reader: ProcessId, also: It
 
 
 def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> Findings:
-    """Compare another member's summary with the local history, and return the evidence against this process."""
+    """Return the signs that the local message history is invalid, given another member's history summary."""
     lacks = []
     has_all_of = []
     discarded = False
@@ -181,8 +196,8 @@ def examine(members: MemberTable, ledger: DotLedger, other: HistorySummary) -> F
         if mine is None:
             covers &= not (is_message and theirs.count)
             if is_unknown and theirs.stable and member_of(name) == other.name:
-                # The other member cannot be a joiner whose join is still in flight, because such a joiner's dots could
-                # not have become stable without this process's acknowledgement.
+                # The summary's sender is unknown here, yet has stable dots. It cannot be a joiner whose join is still
+                # in flight, because a joiner's dots cannot become stable without this process's acknowledgement.
                 lacks.append(name)
             continue
         last, stable = (
@@ -219,7 +234,7 @@ def _failed_tests(findings: Findings) -> tuple[bool, bool, bool]:
 
 
 def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -> ForkVerdict:
-    """Decide whether `me` resyncs after a fork. The member `other` derives the matching verdict from the findings."""
+    """Decide whether the member `me` resyncs after a history fork. Its peer `other` derives the matching verdict."""
     outcomes = zip(_failed_tests(mine), _failed_tests(theirs), strict=True)
     for test, (i_fail, other_fails) in enumerate(outcomes, 1):
         if i_fail != other_fails:
@@ -233,7 +248,7 @@ def verdict(me: ProcessId, mine: Findings, other: ProcessId, theirs: Findings) -
             return ForkVerdict.AGREE
     if not (mine.covers or theirs.covers):
         return ForkVerdict.CONFLICT
-    # The member that lacks messages resyncs. If neither lacks any, the member with the higher name resyncs.
+    # Of the two compared members, the one that lacks messages resyncs. If neither does, the higher name resyncs.
     return ForkVerdict.YIELD if (mine.covers, other) < (theirs.covers, me) else ForkVerdict.PREVAIL
 
 

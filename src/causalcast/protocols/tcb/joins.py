@@ -106,7 +106,7 @@ class Joins:
         raise `StateTransferError`, which refuses the joiner.
         """
         self.take_state: Callable[[bytes], None] | None = None
-        """Hands the contact's state to the application of a joiner, before its first event."""
+        """A callback that gives a joiner's application the admitting member's state, before the first event."""
         self.is_delayed = False
         """Set by the host to block admissions while the application's state lags behind the events that it consumed."""
         self.admits_ahead = False
@@ -118,9 +118,9 @@ class Joins:
         self.contact: ProcessId = ""
         """The member through which this process joins; empty for an initial member."""
         self._own_join: RawDot | None = None
-        """The dot by which this process has joined; `None` for an initial member."""
+        """The id (dot) of the membership change that admitted this process; `None` for an initial member."""
         self._early: list[tuple[ProcessId, WireMessage]] = []
-        """The messages that arrived before the contact's state, each with its sender."""
+        """The messages that reached this joiner before the admitting member's state did, each with its sender."""
         self.awaited: set[ProcessId] = set()
         """The members that have not yet acknowledged this process's join with a `Welcome`."""
         self._copying: dict[ProcessId, str] = {}
@@ -181,11 +181,11 @@ class Joins:
             if type(message) in membership.wire_types:
                 membership.receive(sender, message)
             else:
-                ordering.receive(message)  # type: ignore[arg-type] # only a dot or an acknowledgement is left
+                ordering.receive(message)  # type: ignore[arg-type] # other types were handled above
         ordering.finish_step()
 
     def _skip_untaken(self, state: TransferAhead) -> None:
-        """Mark as consumed, without emitting events, the dots that the contact's application had not yet consumed."""
+        """Mark as consumed, without events, the dots that the admitting member had delivered but not yet consumed."""
         contexts = self._ledger.contexts
         word = dict(zip(self._ledger.vectors.view.columns, state.word, strict=True))
         for dot in (node.message for node in state.nodes):
@@ -200,7 +200,10 @@ class Joins:
                 contexts.took_message(dot.origin, dot.counter, dot.seen, dot.context)
 
     def _install_members(self, contact: ProcessId, state: Transfer) -> None:
-        """Install the contact's member table. Broadcasts go only to the contact until others send a `Welcome`."""
+        """Install the member table from the admitting member `contact`.
+
+        This joiner broadcasts only to `contact` until other members acknowledge its join with a `Welcome`.
+        """
         membership = self._membership
         members = self._members
         self.contact = contact
@@ -224,18 +227,21 @@ class Joins:
 
     @property
     def is_welcome(self) -> bool:
-        """Whether more than half of the other members have this process's join."""
+        """Whether more than half of the other members have acknowledged this process's join."""
         return not self.awaited or 2 * len(self.awaited) < len(self._members.present())
 
     def join_without_majority(self) -> None:
-        """Complete the join without a majority. If all members that know of it crash, this process is evicted later."""
+        """Complete this process's join although no majority has acknowledged it.
+
+        If all members that know of the join crash, this process is evicted later.
+        """
         if self._members.state == INSTALLED:
             self._membership.enter()
             self._membership.ordering.finish_step()
 
     @property
     def is_orphaned(self) -> bool:
-        """Whether all members that are known to have this process's join are gone, and other members remain."""
+        """Whether all members that have acknowledged this process's join are gone, while other members remain."""
         return bool(self.awaited) and self.awaited >= set(filter(self._members.listens_to, self._members.others))
 
     def introduce(self) -> None:
@@ -264,7 +270,7 @@ class Joins:
     # ------------------------------------------------------------------ the contact
 
     def request(self, member: ProcessId, address: str = "") -> None:
-        """Handle the request of `member` to join: queue it, pass it on, or refuse. Raises `ProtocolViolationError`."""
+        """Queue, forward or refuse the request of `member` to join the group. Raises `ProtocolViolationError`."""
         members = self._members
         if member == members.name or not is_process_name(member):
             raise ProtocolViolationError(f"{member!r} cannot join through {members.name!r}")
@@ -300,7 +306,7 @@ class Joins:
             self._members.is_steady = False
 
     def refuse(self, member: ProcessId, reason: str) -> None:
-        """Tell `member` that it is not admitted."""
+        """Tell the joiner `member` that it is not admitted to the group."""
         self.withdraw(member)
         self._port.send([member], Refusal(reason))
 
@@ -309,13 +315,13 @@ class Joins:
         return member in self._members.joiners or member in self._copying
 
     def withdraw(self, member: ProcessId) -> None:
-        """Forget the request of `member`, which has gone before it was admitted."""
+        """Forget the join request of `member`, which has gone before it was admitted."""
         self._members.joiners.pop(member, None)
         self._copying.pop(member, None)
         self._copied.pop(member, None)
 
     def pass_on(self) -> None:
-        """Hand the waiting joiners to another member, because this process leaves."""
+        """Forward the pending join requests to another member, because this process is leaving the group."""
         for member in list(self._copying):
             # The joiner would mistake backlog pages in flight from this process for pages from its next contact.
             self.refuse(member, f"{self._members.name} is leaving: join through another member")
@@ -414,8 +420,8 @@ class Joins:
             if self._members.is_leaving:
                 self._membership.evictions.carry([name])
         else:
-            # This process and `name` joined concurrently. If `name` acknowledged this process's join before its own
-            # join arrived here, that `Welcome` was dropped. This empty `Welcome` makes `name` send another.
+            # This process and `name` joined concurrently. If the acknowledgement (`Welcome`) from `name` arrived before
+            # the join of `name` did, this process dropped it. An empty `Welcome` makes `name` acknowledge again.
             self._port.send([name], Welcome())
 
     def _first_batch(self, lacking: Iterable[Dotted]) -> tuple[tuple[Dotted, ...], bool]:
@@ -452,8 +458,8 @@ class Joins:
         if not other.open and not other.left_taken:
             self._open(sender)
             if members.is_member:
-                # The sender of the `Welcome` has missed this process's earlier acknowledgements (phantoms), so schedule
-                # a new one.
+                # The member that has just acknowledged this process's join has missed its earlier acknowledgements of
+                # messages (phantoms), so schedule a new phantom.
                 self._ledger.phantoms.acknowledge_soon()
         else:
             self._membership.repair.remind(sender)

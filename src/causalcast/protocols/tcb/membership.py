@@ -167,7 +167,7 @@ class DotMembership(Membership):
 
     @property
     def state(self) -> str:
-        """The state of this process, from `JOINING` to `OUT`."""
+        """The membership stage of this process: `JOINING`, `INSTALLED`, `MEMBER`, `LEAVING` or `OUT`."""
         return self.members.state
 
     def stop_listening(self, name: ProcessId) -> None:
@@ -330,7 +330,8 @@ class DotMembership(Membership):
                     if dot.origin != self.name:
                         self.ordering.accept(dot)
             case Carried((JoinDot(origin=contact, member=member) as join,)) if sender == member not in members.others:
-                # An unknown joiner brings its own join: see `Joins.send_own_join`.
+                # A joiner that is unknown here has sent the membership change that admitted it: see
+                # `Joins.send_own_join`.
                 if members.accepts(contact):
                     self.ordering.accept(join)
                 else:
@@ -380,7 +381,7 @@ class DotMembership(Membership):
             case JoinDot(member=member):
                 self._joined(member, message, node)
             case LeaveDot(origin=origin) if origin != self.name:
-                # The leave follows all dots of its origin, so stability need not wait for the origin any longer.
+                # A member's leave is its last dot, so causal stability need not wait for that member any longer.
                 members.depart(origin, LEFT)
                 members.others[origin].absent = message.absent
                 self.taken_by_leavers = max(self.taken_by_leavers, self.ledger.vectors.count(node.past, self.name))
@@ -464,7 +465,7 @@ class DotMembership(Membership):
                 self.evictions.begin(name)
 
     def enter(self) -> None:
-        """Complete this process's join, and contact further members if the ones that know of it may be gone."""
+        """Complete this process's join, and contact further members if all that acknowledged the join may be gone."""
         members = self.members
         members.state = MEMBER
         self.port.announce(MembershipChanged(joined=(self.name,)))
@@ -485,8 +486,8 @@ class DotMembership(Membership):
         if farewell is None:
             return False
         if self.evictions.began_while_leaving or self.repair.fetches_from(name):
-            # Do not wait for the dots that precede the member's acknowledgement of this leave (`Farewell`). They may
-            # depend on dots that nobody sends to this process any more.
+            # The member `name` has acknowledged this process's leave (`Farewell`). Do not wait for the dots that it
+            # sent before, since they may depend on dots that nobody sends to this process any more.
             return True
         messages, changes = columns_of(name)
         delivered = self.ledger.delivered
@@ -503,7 +504,8 @@ class DotMembership(Membership):
         due = [name for name in sorted(members.gone) if not members.others[name].forgetting]
         # Only the current member with the lowest name proposes to drop the state of former members.
         proposes = due and all(self.name < name for name in members.present() if members.accepts(name))
-        # `_has_no_dots` is checked last, because a true result needs a walk of the graph, too slow for every message.
+        # Look for the former members' remaining dots last, because a walk of the causal graph is too slow for every
+        # message.
         if proposes and (names := tuple(filter(self._has_no_dots, due))):
             self.ordering.emit(lambda counter, context: ForgetDot(self.name, counter, context, names, self.epoch + 1))
         forgotten = set(filter(self._has_no_dots, self.forgettable & members.gone))

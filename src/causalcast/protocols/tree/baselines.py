@@ -33,7 +33,7 @@ class WholeTree(FixedTree):
 
 
 class AlongEdges(Dissemination):
-    """A dissemination layer that forwards a message to its other neighbours in the tree, within the topic's scope."""
+    """A dissemination layer that floods a message along the tree's edges, within the subtree that its topic covers."""
 
     def __init__(self, port: Port, tree: WholeTree) -> None:
         self._port = port
@@ -95,7 +95,7 @@ class DeltaNeighbourhood(AlongEdges):
 
 
 class DelayedDelivery(AlongEdges):
-    """A dissemination that forwards at once, and delivers when the message's metadata allows it."""
+    """A dissemination layer that forwards a message at once, but delivers it only after its causal predecessors."""
 
     def __init__(self, port: Port, tree: WholeTree) -> None:
         super().__init__(port, tree)
@@ -187,7 +187,7 @@ class CausalBarriers(DelayedDelivery):
 
     @override
     def tables(self) -> dict[str, int]:
-        """Return the number of counters, and of barrier entries: one for each destination of each barrier message."""
+        """Return the number of counters and of causal barriers (predecessors, counted once per destination)."""
         return super().tables() | {"barriers": sum(nodes.bit_count() for nodes in self._barriers.values())}
 
     def _destinations(self, topic: str) -> int:
@@ -216,8 +216,8 @@ class CausalBarriers(DelayedDelivery):
             return False
         destinations = self._destinations(copy.topic)
         for row, counter, nodes in theirs:
-            # If a predecessor is already delivered here, trust the local set of nodes that must still deliver it, and
-            # ignore the received set.
+            # If a causal predecessor is already delivered here, trust the local record of which nodes must still
+            # deliver it, and ignore the record that came with the message.
             known = mine.pop((row, counter), 0 if counts.get(row, 0) >= counter else nodes)
             if left := known & nodes & ~destinations:
                 mine[row, counter] = left

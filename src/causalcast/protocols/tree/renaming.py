@@ -36,7 +36,10 @@ Numbers: TypeAlias = dict[str, dict[str, int]]
 
 
 class Renamed(WireMessage, frozen=True, array_like=True, gc=False, tag=99):
-    """A message with its identifiers and dependencies. The dot in `copy` is only for the audit, not for nodes."""
+    """A message with the sequence numbers that the last nodes on its path gave it, and with its causal dependencies.
+
+    The dot in `copy` is only for the audit. Nodes do not use it.
+    """
 
     copy: Copy
     identifiers: Numbers
@@ -54,11 +57,11 @@ class Forwarded:
 
     message: Renamed
     sent: dict[ProcessId, int] = field(default_factory=dict)
-    """For each target node, how many nodes had numbered this message when it was last sent to that target."""
+    """For each downstream node, how many nodes had given this message a sequence number when it was last sent there."""
 
 
 class SuspectingTree(WholeTree):
-    """A fixed tree with a failure detector."""
+    """The membership layer of a fixed tree of nodes, which also records which nodes are suspected of a crash."""
 
     above: Renaming
 
@@ -153,7 +156,7 @@ class Renaming(Dissemination):
                 past[source] = mine | {target: number for target, number in row.items() if number > mine.get(target, 0)}
 
     def _forward(self, sender: ProcessId, message: Renamed) -> None:
-        """Give `message` a sequence number for each node further on, attach this node's causal past, and send it."""
+        """Give `message` a sequence number for each downstream node, attach this node's causal past, and send it."""
         me = self._port.name
         view = self._tree.view
         topic = message.copy.topic
@@ -192,8 +195,8 @@ class Renaming(Dissemination):
                 continue
             identifiers = {source: row for source, row in message.identifiers.items() if source in around}
             hops = min(message.hops + distance(self._tree.view.path, self._paths[target]), self.radius)
-            # Two paths that each skip at most f of the last 2f + 1 nodes share a node, and the sequence number that
-            # this node gave the message reveals a duplicate.
+            # With at most f faults, any two safe paths share one of the last 2f + 1 nodes, as each skips at most f of
+            # them. The sequence number that the shared node gave the message then reveals a duplicate.
             safe = hops - len(identifiers) < self._tree.reach
             if safe and entry.sent.get(target) != len(identifiers):
                 entry.sent[target] = len(identifiers)

@@ -44,7 +44,7 @@ class EventOutbox:
     def __init__(self, port: Sink) -> None:
         self._port = port
         self._kept: list[AnyEvent] | None = None
-        """The deferred events; `None` while events are passed on at once."""
+        """The application events that are being held back; `None` while events go to the host at once."""
         self.enqueue: Callable[[Iterable[AnyEvent]], None] | None = None
         """An optional callback of the host that accepts many `Delivered` or `Stable` events in one call."""
         self._is_diverted = False
@@ -87,7 +87,7 @@ class EventOutbox:
         self._kept.append(Stable(tag, topic))
 
     def divert(self, sink: Sink) -> None:
-        """Pass events on to `sink` from now on."""
+        """Send application events to `sink` instead of the host's port from now on."""
         self._port = sink
         self._is_diverted = True
         if self._kept is None:

@@ -43,7 +43,8 @@ class Paging:
 
     def mark(self) -> None:
         """Checkpoint the consumed message counts, and page out the oldest unstable messages if there are too many."""
-        # Release up to two stable pages of old messages for each new page, so that the backlog drains under any load.
+        # Report and drop up to two stable pages of old messages for each new page, so that the stored pages drain under
+        # any load.
         self._release_page()
         self._release_page()
         ledger = self._ledger
@@ -155,7 +156,7 @@ class Paging:
         origin = first.origin
         unit = vectors.lanes.units[view.columns[origin]]
         past = vectors.lanes.pack(pasts[0])
-        # The causal pasts of one origin's messages only grow, so checking the first and the last covers all of them.
+        # The causal pasts of one origin's messages only grow, so it suffices to check the first and the last message.
         if first.counter <= unseen[origin] or vectors.lanes.pack(pasts[-1]) != past + (len(dots) - 1) * unit:
             return None
         counters = range(first.counter, first.counter + len(dots))

@@ -31,7 +31,7 @@ class AlikePhantoms(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """For each acknowledgement (phantom): its origin, that origin's count of dots, and its sequence number."""
 
     def unfolded(self) -> list[Spoken]:
-        """Expand this group into its individual acknowledgements (phantoms)."""
+        """Expand these acknowledgements (phantoms), which share one causal context, into separate wire messages."""
         return [Spoken(origin, dots, number, self.context, self.digest) for origin, dots, number in self.speakers]
 
 

@@ -52,13 +52,13 @@ SUPPLY_WEIGHT: Final = 4 * 2**20
 """The size limit of one repair response, in estimated bytes (see `DOT_WEIGHT`). The last dot may exceed it."""
 
 READ_AHEAD_PARTS: Final = 8
-"""The most `Supply` messages that answer one request of a lagging member.
+"""The most repair responses (`Supply`) that answer one request of a lagging member.
 
 Each has a quarter of the usual size limit, `SUPPLY_WEIGHT`.
 """
 
 _ALL: Final = 2**62
-"""A huge count by which a repair request (`Lacking`) asks for no dots of a column (one origin's sequence)."""
+"""A count above any real counter. In a repair request (`Lacking`), it asks for no dots of an origin's sequence."""
 
 
 def batch_of(dots: Iterable[Dotted], weight: int | None = None) -> tuple[tuple[Dotted, ...], bool]:
@@ -134,10 +134,11 @@ class DotRepair:
         """Whether the host delays the repair timer while dots still arrive on its links, so nothing is fetched twice.
 
         Messages that their origin still sends directly are then not requested, unless a gap in them has stalled. A
-        member's `Parked` follows all its earlier messages on the link, so these messages arrive before any request.
+        member's notice that it suspends broadcasts (`Parked`) follows all its earlier messages on the link, so those
+        messages arrive before this process requests any.
         """
         self._stalled: set[str] = set()
-        """The columns (per-origin sequences) with a stalled gap since repair was last idle. Used only if `is_paced`."""
+        """The origins' sequences in which a missing dot has timed out since repair was last idle, if `is_paced`."""
 
     # ------------------------------------------------------------------ the member that has the dots
 
@@ -179,8 +180,8 @@ class DotRepair:
             members.parked.remove(name)
             members.route()
             if members.is_member:
-                # While broadcasts to the member were suspended, it also missed this process's acknowledgements
-                # (phantoms).
+                # While broadcasts to the lagging member were suspended, it also missed this process's acknowledgements
+                # (phantoms), so schedule a new one.
                 self._ledger.phantoms.acknowledge_soon()
         self._port.send([name], Supply(dots, more, name in members.parked))
         if not more and members.may_be_unknown_joiner(name):
@@ -190,11 +191,12 @@ class DotRepair:
         """Return this process's dots beyond the version vector `delivered` of the member `name`, in causal order."""
         members = self._members
         ledger = self._ledger
-        # A corrupt state transfer may lack a member's vector. Then use the stable counts, which every member has.
+        # A corrupt state transfer may lack the vector that a member has acknowledged. Then use the version vector of
+        # the stable dots, which every member has.
         heard = ledger.vectors.by_column(ledger.vectors.heard.get(name))
         have = {column: max(count, delivered.get(column, 0)) for column, count in heard.items()}
-        # Send no dots of a former member that is being removed: all members have them, and may have dropped its vector
-        # entries.
+        # Send no dots of a former member whose state is being dropped. All members have those dots, and may no longer
+        # have version vector entries for them.
         being_forgotten = [each for each in members.gone if members.others[each].forgetting]
         for member in (name, *being_forgotten):
             have.update((column, ledger.delivered[column]) for column in columns_of(member) if column in have)
@@ -261,12 +263,12 @@ class DotRepair:
         awaits_other_links = self.is_paced and name in self._ledger.graph.pending and self._leaves_out_a_gap(name)
         if again and (awaits_other_links or not has_helped) and name not in self._sources:
             # Leave the next repair request to the timer. An immediate request could fetch the same dots forever, if
-            # they wait for a dot whose payload the supplier lacks. It would also refetch dots whose causes are due on
-            # another link.
+            # they depend on a dot whose payload the responder lacks. It would also refetch dots whose predecessors are
+            # about to arrive on another link.
             self._sources.append(name)
         elif again and supply.promised and not self._current and name not in self._sources:
-            # Ask this supplier again, since any other member would resend the dots that this supplier is already
-            # sending.
+            # Send the next repair request to the member that has just responded, since any other member would resend
+            # the dots that this one has announced.
             self._ask(name, supply.promised)
             self.watch()
         elif again:
@@ -303,7 +305,7 @@ class DotRepair:
             self._port.set_timer(REPAIR_TIMEOUT_NS, REPAIR_TIMER)
 
     def ask_again(self) -> None:
-        """Allow new repair requests to all members, since a rejected dot or a partial request has left a gap."""
+        """Allow new repair requests to all members, since a rejected dot or a partial request has left dots missing."""
         self._tried.clear()
 
     def stop(self) -> None:
@@ -358,7 +360,8 @@ class DotRepair:
         members = self._members
         delivered = self._ledger.delivered
         if causes := self.causes_from(supplier):
-            # Exclude the dots of members under eviction that would be rejected, since they could fill every response.
+            # Do not request the dots that this process would reject because their origin is being evicted. They could
+            # fill every repair response.
             return delivered | {column: _ALL for column, count in causes.items() if count <= delivered.get(column, 0)}
         if not (self.is_paced and members.is_steady and members.listens_to(supplier)):
             return delivered
@@ -366,7 +369,7 @@ class DotRepair:
         return delivered | {name: _ALL for name in sending if name not in self._stalled}
 
     def _leaves_out_a_gap(self, supplier: ProcessId) -> bool:
-        """Whether a request to `supplier` would omit a missing cause, because that dot is expected on another link."""
+        """Whether a repair request to `supplier` would omit a missing dot, because it is expected on another link."""
         counts = self._counts_for(supplier)
         return any(gap != supplier and counts.get(gap) == _ALL for gap in self._ledger.gaps())
 
@@ -375,13 +378,16 @@ class DotRepair:
         return self._ledger.graph.pending.keys() | self._ledger.phantoms.waiting.keys()
 
     def _askable_origins(self) -> list[ProcessId]:
-        """Return the origins of blocked dots and acknowledgements that can be sent a new repair request."""
+        """Return the members that may be asked for missing dots because their own dots or phantoms are blocked."""
         members = self._members
         names = self._waiting_origins() - self._asked
         return [name for name in names if members.listens_to(name) and members.others[name].open]
 
     def _candidates(self) -> list[ProcessId]:
-        """Return the origins of blocked dots that have made progress since last asked, least recently asked first."""
+        """Return the members to ask for missing dots, least recently asked first.
+
+        These are the origins of blocked dots that have sent something new since they were last asked.
+        """
         names = {name for name in self._askable_origins() if self._tried.get(name) != self._progress(name)}
         return [*sorted(names - self._tried.keys()), *(name for name in self._tried if name in names)]
 

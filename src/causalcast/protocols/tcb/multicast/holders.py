@@ -34,7 +34,7 @@ class Holders:
         An entry for the empty topic only marks multicast as enabled.
         """
         self._said: dict[str, int] = {}
-        """For each topic that this process is about to stop replicating, the counter of the dot that announced this."""
+        """For each topic that this process is about to stop replicating, the counter of the announcing dot."""
 
     def check(self, topic: str) -> None:
         """Raise `TopicError` unless `topic` is a valid name for a replicated topic, within the limit on topics."""
@@ -59,7 +59,7 @@ class Holders:
             roles[dot.origin] = dot.role
 
     def drop_gone(self) -> None:
-        """Drop the roles of the members that have left or are evicted."""
+        """Remove the members that have left or are evicted from the table of each topic's replicas."""
         for name in self._members.gone:
             for roles in self.roles.values():
                 roles.pop(name, None)
@@ -73,7 +73,7 @@ class Holders:
         return sorted(name for name, role in self.roles.get(topic, {}).items() if role >= HOLDING)
 
     def heirs(self, topic: str, role: int = HOLDING) -> list[ProcessId]:
-        """The other members that have `role` in `topic`, and are not being evicted."""
+        """The other members, except any being evicted, whose replica of `topic` is in the stage `role`."""
         listens_to = self._members.listens_to
         return [name for name, its in self.roles.get(topic, {}).items() if its == role and listens_to(name)]
 
@@ -101,10 +101,10 @@ class Holders:
         return not members.evicting and not self._ledger.unstable_changes()
 
     def snapshot(self) -> tuple[dict[str, dict[ProcessId, int]], dict[str, int]]:
-        """Return the roles and this process's pending releases for a snapshot."""
+        """Return for a snapshot the table of each topic's replicas, and the topics that this process is dropping."""
         return self.roles, self._said
 
     def restore(self, roles: dict[str, dict[ProcessId, int]], said: dict[str, int]) -> None:
-        """Restore the members' replication roles from a snapshot, or from the state transfer to this joiner."""
+        """Restore the table of each topic's replicas from a snapshot, or from the state transfer to this joiner."""
         self.roles = {topic: dict(each) for topic, each in roles.items()}
         self._said = said

@@ -69,21 +69,21 @@ class MulticastHeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The header of a multicast, which goes to all members, whereas the payload goes only to the recipients."""
 
     check: int
-    """The CRC-32 of the payload, which makes the digest of the header's dot cover the payload too."""
+    """The CRC-32 of the multicast's payload, so that the header's digest covers the separately sent payload too."""
     voids: int | None
     """How many earlier multicasts with this topic and these recipients the sender has discarded as lost (void).
 
     It is `None` if the sender is not a recipient.
     """
     to: tuple[str, ...] = ()
-    """The recipients; empty if they are the holders of the topic."""
+    """The multicast's recipients; empty if it goes to all members that replicate its topic."""
 
 
 class SealedHeader(MulticastHeader, frozen=True, array_like=True, gc=False):
     """A multicast header that may carry its own payload in encrypted form."""
 
     sealed: bytes = b""
-    """The payload, which the application has encrypted for the recipients."""
+    """The multicast's payload, which the application has encrypted for the recipients."""
 
 
 class MulticastTag(Tag, frozen=True, gc=False, eq=False):
@@ -96,10 +96,10 @@ class TopicCut(msgspec.Struct, frozen=True, array_like=True):
     """The protocol state that a new replica of a topic receives together with the application's state."""
 
     taken: dict[str, int]
-    """The version vector of the dots that the transferred application state reflects."""
+    """The version vector of the messages and membership changes that a topic's transferred state includes."""
     voids: Voids
     payloads: list[Copied]
-    """The payloads of the unstable messages that the copied state reflects, so that the new replica can supply them."""
+    """The payloads of the unstable messages in a topic's transferred state, so that the new replica can resend them."""
 
 
 class MulticastState(msgspec.Struct, frozen=True, array_like=True):
@@ -166,7 +166,7 @@ class Multicast:
         self._outbox = outbox
         self._broadcast = broadcast
         self.is_on = False
-        """Whether the group has enabled multicast. Until then, events bypass this layer."""
+        """Whether the group has enabled multicast. While it has not, events bypass the multicast layer."""
         self.holders = Holders(members, ledger, emit)
         self.payloads = Payloads(ledger.backlog)
         self.wants = Wants(port, members, self.payloads, self._was_voided)
@@ -179,7 +179,7 @@ class Multicast:
         self.held: set[str] = set()
         """The topics that this process holds (replicates), as of the last event that the application has consumed."""
         self.paused = ""
-        """The topic whose messages are held back until its state has been copied from another holder; empty if none."""
+        """The topic whose messages are held back until its state is copied from another replica; empty if none."""
         self._sent: dict[str, int] = {}
         """The counter of this process's last message in each multicast stream, while it is unstable; oldest first."""
         self.awaits_unsealing = False
@@ -252,7 +252,7 @@ class Multicast:
             raise TopicError(f"{members.name} is about to hold {topic!r}: send again after the event `Held`")
 
     def is_changing_hands(self, topic: str) -> bool:
-        """Whether this process is acquiring `topic`, so that its replica would miss a message that it sent now."""
+        """Whether this process is still acquiring a replica of `topic`, which would miss a message that it sent now."""
         return topic == self.paused or (topic not in self.held and self.holders.role(topic) >= HOLDING)
 
     def is_mine(self, topic: str, to: Collection[ProcessId]) -> bool:
@@ -317,7 +317,7 @@ class Multicast:
     # ------------------------------------------------------------------ what arrives
 
     def receive(self, sender: ProcessId, message: Payload | Want | Have) -> None:
-        """Handle a payload, a request for payloads, or the answer to one."""
+        """Handle a multicast payload, a request for missing payloads, or the response to such a request."""
         if type(message) is Want:
             if sender not in self._members.gone:
                 self.wants.receive(sender, message)
@@ -372,7 +372,7 @@ class Multicast:
         self._pass_on(tried=self._queue[0] if self._queue else None)
 
     def delivered(self, dot: HoldDot) -> None:
-        """Record a member's role in replicating a topic. The first such announcement enables the multicast layer."""
+        """Record a member's announcement that it acquires, holds or drops a topic. The first one enables multicast."""
         self._turn_on()
         self.holders.delivered(dot)
 
@@ -446,7 +446,7 @@ class Multicast:
         return self._members.name in header.to if header.to else topic in self._passed
 
     def _inherits(self, tag: Tag, stream: str, header: MulticastHeader) -> bool:
-        """Whether to discard a multicast, because its sender and this process disagree on which causes were lost."""
+        """Whether to discard a multicast, because its sender and this process disagree on its lost predecessors."""
         voids = self._voids.get(stream)
         return header.voids is not None and header.voids != (0 if voids is None else voids.within(tag.saw))
 
@@ -483,8 +483,8 @@ class Multicast:
     def sweep(self) -> None:
         """Drop the payloads of stable multicasts, and compact the records of void (lost) multicasts."""
         self.payloads.sweep(self._is_over)
-        # Compact the records of lost messages only if the queue is empty: a queued message may be concurrent with a
-        # stable message.
+        # Compact the records of lost multicasts only if no event awaits delivery, since a waiting message may be
+        # concurrent with a stable message.
         for voids in () if self._queue else self._voids.values():
             if voids.recent:
                 voids.sweep(self._is_over)
@@ -505,7 +505,7 @@ class Multicast:
         return floor is not None and last <= floor.counter
 
     def stop(self) -> None:
-        """Drop the waiting events, because this process leaves."""
+        """Drop the events that have not been forwarded to the application, because this process is leaving."""
         self._queue.clear()
         self.wants.state.first = None
 
@@ -536,7 +536,7 @@ class Multicast:
             self.announce(Dropped(topic))
 
     def pause(self, topic: str) -> None:
-        """Hold back the messages of `topic` until `install` is called. The empty topic ends the pause."""
+        """Hold back the messages of `topic` until its state is installed (`install`). Pass "" to end the pause."""
         self.paused = topic
         self._pass_on()
 
@@ -579,7 +579,10 @@ class Multicast:
         return TopicCut(dict(ledger.taken), self._voids.get(topic, Voids()).cut(self._is_taken), payloads)
 
     def may_copy_from(self, topic: str, giver: ProcessId) -> bool:
-        """Whether `giver` still holds `topic` and is not being evicted, so that no member regards the state as lost."""
+        """Whether the member `giver` still replicates `topic` and is not being evicted, so its state may be copied.
+
+        While this holds, no member regards the topic's state as lost.
+        """
         return self._members.listens_to(giver) and self.holders.role(topic, giver) >= HOLDING
 
     def has_delivered(self, cut: TopicCut) -> bool:
@@ -614,7 +617,7 @@ class Multicast:
         return TransferWithRoles(**asdict(state), roles=roles) if roles else state
 
     def install_roles(self, roles: dict[str, dict[ProcessId, int]]) -> None:
-        """Install the table of topic holders that this joiner has received from its contact."""
+        """Install the table of each topic's replicas, which this joiner has received from the admitting member."""
         self.holders.restore(roles, {})
         self._turn_on()
 

@@ -48,7 +48,7 @@ class Voids(msgspec.Struct, array_like=True):
         return Voids(self.within(is_in), recent, dict(self.stable))
 
     def sweep(self, is_over: Callable[[ProcessId, int], bool]) -> None:
-        """Move an origin's void (lost) messages from `recent` to `stable` once all of them are causally stable."""
+        """Move an origin's lost multicasts from the table `recent` to `stable` once all are causally stable."""
         for origin, each in list(self.recent.items()):
             if not each or is_over(origin, each[-1]):
                 self.stable[origin] = self.stable.get(origin, []) + self.recent.pop(origin)

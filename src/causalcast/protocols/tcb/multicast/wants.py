@@ -40,7 +40,7 @@ class WantsState(msgspec.Struct, array_like=True):
     asked: list[str] = []
     """The members that have been asked for the payload that this process awaits (`first`)."""
     source: str = ""
-    """The member that last supplied an awaited payload. It is asked for all missing payloads, others only for one."""
+    """The member that last supplied a missing payload. It is asked for all missing payloads, others for only one."""
     denials: dict[PayloadId, dict[str, list[tuple[str, ...]]]] = {}
     """For each missing payload and each member that reported lacking it, the membership views in these reports."""
 
@@ -126,7 +126,7 @@ class Wants:
         self.came(wanted)
 
     def members_changed(self) -> None:
-        """Answer every open payload request again, because a negative answer is valid only for one membership view."""
+        """Answer every open payload request again after a membership change, which invalidates negative answers."""
         for name, want in list(self.state.standing.items()):
             if name in self._members.gone:
                 del self.state.standing[name]

@@ -35,7 +35,7 @@ class TagState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     counts: tuple[int, ...]
     version: int
-    """The version of the membership view that the tag's vector refers to."""
+    """The version of the membership view whose members the entries of this causal tag's version vector stand for."""
 
 
 class DotNodeState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -64,9 +64,9 @@ class VectorsState(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_
     heard: dict[str, tuple[int, ...]]
     stable: tuple[int, ...]
     epochs: dict[int, tuple[int, dict[str, int]]] = {}
-    """The `epoch` of each membership view and its members' join epochs (`born`), by view version."""
+    """For each version of the membership view: its epoch, and the epoch in which each member joined (`born`)."""
     suffixes: dict[int, dict[str, int]] = {}
-    """The members' message id suffixes in each membership view that has any, by view version."""
+    """For each version of the membership view, the suffixes that make its members' message ids unique, if any."""
 
 
 class TCBOrderingState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -204,7 +204,7 @@ def _restore_nodes(graph: DotGraph, states: Iterable[DotNodeState], lanes: Lanes
 
 
 def tag_of(message: DottedMessage, counts: tuple[int, ...], view: View) -> Tag:
-    """The tag of `message`, whose past has these `counts` of messages."""
+    """Build the causal tag of `message`, given the version vector `counts` of its causal past."""
     seen = message.context if message.seen is None else message.seen
     return Tag(message.origin, message.counter, seen, counts, view)
 
@@ -215,7 +215,7 @@ def _view(tag: Tag) -> View:
 
 
 def encode_state(state: TCBOrderingState) -> bytes:
-    """Encode a snapshot. Unless the group multicasts, omit the last field, as earlier releases did."""
+    """Encode a snapshot. Omit its last field, the multicast state, if there is none, as earlier releases did."""
     return msgspec.msgpack.encode(state if state.multicast else astuple(state)[:-1])
 
 

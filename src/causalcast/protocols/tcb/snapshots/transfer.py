@@ -142,7 +142,7 @@ def _check_names(state: Transfer, contact: ProcessId, joiner: ProcessId) -> None
     for member in state.members:
         if not PRESENT <= member.status <= EVICTED:
             raise ProtocolViolationError(f"{member.name!r} cannot have the status {member.status}")
-    # An eviction can begin before the join of its member is delivered.
+    # An eviction can begin before the evicted member's join is delivered, so that member may be unknown.
     evicted = {each.member for each in state.evictions}
     impossible = {name for name in evicted if name in (contact, joiner) or not is_process_name(name)}
     if unknown := impossible | {phantom.origin for phantom in state.phantoms} - others:

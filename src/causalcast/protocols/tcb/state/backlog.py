@@ -31,10 +31,10 @@ PAGE_WEIGHT: Final = 2 * 2**20
 """The estimated size in bytes of one backlog page: the old unstable messages that are paged out together."""
 
 MARKS: Final = 48
-"""How many pages' worth of unstable messages stay in memory: enough for the bursts of a healthy group."""
+"""The memory limit for unstable messages, in multiples of the page size. It fits the bursts of a healthy group."""
 
 MARKS_WHILE_ABSENT: Final = 4
-"""How many pages' worth of unstable messages stay in memory while a member is known to be far behind."""
+"""The memory limit for unstable messages while a member lags far behind, in multiples of the page size."""
 
 CACHED_PAGES: Final = 12
 """How many decoded backlog pages are cached: enough to last from supplying a page until it is acknowledged."""
@@ -49,7 +49,7 @@ class PageContents(msgspec.Struct, array_like=True, dict=True):
 
     @cached_property
     def positions(self) -> dict[RawDot, int]:
-        """The index of each dot in `dots`."""
+        """Return the index of each dot of this backlog page in the list `dots`."""
         return {(column_of(dot), dot.counter): position for position, dot in enumerate(self.dots)}
 
 
@@ -73,21 +73,24 @@ class DotBacklog:
 
     def __init__(self) -> None:
         self.store: MutableMapping[int, bytes] = {}
-        """The encoded pages by number. A dict is saved in snapshots; a host must persist any other store itself."""
+        """The encoded pages of old unstable messages, by page number.
+
+        If this is a plain dict, snapshots include it. A host that supplies another mapping must persist it.
+        """
         self.room = PAGE_WEIGHT
-        """The estimated bytes of messages that may still be sent or consumed before the next backlog checkpoint."""
+        """The estimated bytes of messages still to be sent or consumed before the next page boundary is recorded."""
         self.marks: list[dict[str, int]] = []
-        """The consumed version vector at each checkpoint (mark) whose dots are still in memory, oldest first."""
+        """The page boundaries (marks) among the unstable messages in memory, oldest first, each as a version vector."""
         self.pages: list[Page] = []
         self.size = 0
         """The total size of all stored backlog pages, in bytes."""
         self.last_told: RawDot | None = None
-        """The last dot of the backlog page whose `Stable` events are queued.
+        """The last dot of the page of old messages whose `Stable` events wait for the application.
 
-        The next page is released only when the application has consumed that dot's event.
+        The next page is reported as stable only when the application has consumed this dot's event.
         """
         self.unseen: dict[str, int] = {}
-        """In a stateless joiner, the version vector at its join. Its application gets no events for these messages."""
+        """In a joiner without application state, the version vector at its join. Messages within it cause no events."""
         self._made = 0
         self._cache: dict[int, PageContents] = {}
 
@@ -121,7 +124,7 @@ class DotBacklog:
         del self.store[page.number]
 
     def read(self, page: Page) -> PageContents:
-        """The decoded contents of `page`."""
+        """Return the decoded contents of a stored `page` of old unstable messages, from the cache if possible."""
         cache = self._cache
         contents = cache.pop(page.number) if page.number in cache else _decode(self.store[page.number])
         cache[page.number] = contents

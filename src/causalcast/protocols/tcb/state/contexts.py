@@ -27,7 +27,7 @@ class Contexts:
         """The immediate predecessors of the next message, counting only messages; `None` while equal to `dots`."""
 
     def of_dot(self) -> tuple[RawDot, ...]:
-        """The immediate predecessors of a dot that is made now."""
+        """Return the immediate causal predecessors of this process's next dot, including membership changes."""
         return tuple(self.dots.items())
 
     def of_tag(self) -> tuple[RawDot, ...] | None:
@@ -83,12 +83,12 @@ class Contexts:
         _move(self.dots, column, counter, before)
 
     def restore(self, of_dot: tuple[RawDot, ...], of_tag: tuple[RawDot, ...] | None) -> None:
-        """Restore both causal contexts from a snapshot or from a contact's state transfer."""
+        """Restore the next dot's predecessors, with and without membership changes, after a restart or a join."""
         self.dots = dict(of_dot)
         self.seen = None if of_tag is None else dict(of_tag)
 
     def _keep_apart(self) -> None:
-        """Copy the messages-only context, because the context that includes membership changes is about to diverge."""
+        """Copy the next dot's predecessors before a membership change is added, since causal tags omit such changes."""
         if self.seen is None:
             self.seen = dict(self.dots)
 

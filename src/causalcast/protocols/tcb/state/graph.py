@@ -42,9 +42,9 @@ class DotGraph:
 
     def __init__(self) -> None:
         self.singles: dict[RawDot, DotNode] = {}
-        """The nodes that each represent a single dot. They include all membership changes and undelivered dots."""
+        """The graph nodes of the dots outside any batch, including all membership changes and undelivered dots."""
         self.spans: dict[str, list[SpanNode]] = {}
-        """Each column's spans (batches of consecutive messages), in order. No span and no list is empty."""
+        """For each origin, its spans (batches of consecutive messages) in order. No span and no list is empty."""
         self.growing: SpanNode | None = None
         """The open span (batch of consecutive messages) that this process's next message may extend."""
         self._witnesses: dict[ProcessId, RawDot] = {}
@@ -52,9 +52,9 @@ class DotGraph:
         self.pending: dict[ProcessId, int] = {}
         """The number of each member's dots that have arrived and are not yet delivered."""
         self.payloadless: dict[ProcessId, int] = {}
-        """For each origin, the counter up to which messages may lack their payload after a conversion from `tcb`.
+        """For each origin, the counter up to which messages may lack their payload.
 
-        See `earlier.fixed_tcb`.
+        Payloads are missing only in a state that was converted from the fixed-group `tcb`; see `earlier.fixed_tcb`.
         """
 
     @override
@@ -152,7 +152,10 @@ class DotGraph:
         yield from self.singles_between(column, after, last)
 
     def unreported(self, stable: Mapping[str, int]) -> list[DotNode | StablePart]:
-        """Return the dots within the vector `stable` that are not marked as stable yet, and mark the batched ones."""
+        """Return the dots within the version vector `stable` that have not been reported as causally stable yet.
+
+        Batched messages among them are marked as stable now, and the caller marks the others.
+        """
         nodes = self.singles.values()
         spans = chain.from_iterable(self.spans.values())
         due = [span for span in spans if max(span.first - 1, span.stable) < min(span.last, stable[span.column])]
@@ -326,7 +329,7 @@ class DotGraph:
         return past
 
     def waiting(self, names: Collection[ProcessId]) -> list[DotNode]:
-        """The nodes of the members `names` that have arrived and are not delivered."""
+        """Return the graph nodes of the dots from the members `names` that have arrived and are not delivered."""
         return [node for node in self.singles.values() if node.stage == RECEIVED and member_of(node.column) in names]
 
     def transferred(self, lanes: Lanes) -> tuple[TransferredNode, ...]:

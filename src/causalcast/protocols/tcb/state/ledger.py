@@ -143,7 +143,7 @@ class DotLedger:
     # ------------------------------------------------------------------ single dots
 
     def node(self, dot: RawDot) -> DotNode | None:
-        """Return the node of a delivered dot, or a stand-in with its digest and causal past; `None` if not stored."""
+        """Return the graph node of a delivered dot, or a substitute with only its digest and causal past, or `None`."""
         column, counter = dot
         node = self.graph.find(dot) or self.history.floors.get(column)
         if node is not None and node.counter >= counter:
@@ -162,7 +162,7 @@ class DotLedger:
         return 0 if node is None else node.digest
 
     def digest_sum(self, context: Iterable[RawDot]) -> int:
-        """The sum of the digests of these delivered dots; at least `UNKNOWN` if one of the digests is not known."""
+        """Return the sum of the digests of the delivered dots in `context`; at least `UNKNOWN` if one is not known."""
         total = 0
         nodes = self.graph.singles
         for dot in context:

@@ -12,7 +12,7 @@ import msgspec
 from causalcast.model import NotAMemberError, ProcessId
 
 PRESENT, LEFT, EVICTED = range(3)
-"""The status of another member. The numbers are stored and sent."""
+"""Whether another member is present, has left, or was evicted. These numbers appear in snapshots and on the wire."""
 
 JOINING: Final = "joining"
 """This process has asked a member to admit it, and waits for that member's state."""
@@ -31,18 +31,18 @@ class PeerRecord(msgspec.Struct, eq=False):
 
     status: int = PRESENT
     by: str = ""
-    """The contact that admitted the member; empty for an initial member and for this process's own contact."""
+    """The member that admitted this peer; empty for an initial member, and for the peer that admitted this process."""
     open: bool = False
-    """Whether the member gets broadcasts: it knows this process, and has neither left nor begun to be evicted.
+    """Whether this peer gets broadcasts: it knows this process, has not left, and is not being evicted.
 
-    A leave counts from the moment at which `left_taken` is set.
+    A leave counts once this process has consumed it (`left_taken`).
     """
     left_taken: bool = False
     """Whether this process has consumed the member's leave, so that its next dot causally follows the leave."""
     forgetting: bool = False
     """Whether a proposal to drop all state of this former member (`ForgetDot`) has been delivered."""
     absent: tuple[str, ...] | None = None
-    """The peers that this member could not reach when it left (`LeaveDot.absent`). Joiners are not sent this field."""
+    """The members that this peer could not reach when it left (`LeaveDot.absent`). State transfers omit this field."""
 
 
 class OpenEviction(msgspec.Struct, eq=False):
@@ -51,7 +51,7 @@ class OpenEviction(msgspec.Struct, eq=False):
     reporters: set[str]
     """The members whose report on this eviction (`EvictDot`) has been delivered."""
     excused: set[str]
-    """The members that owe no eviction report, because their contact had already reported or was itself exempt."""
+    """The joiners that need not report on this eviction, because their admitting member had reported or was exempt."""
 
     def awaits_none_of(self, names: set[str]) -> bool:
         """Whether each of `names` has sent its eviction report or is exempt. This costs O(1) while too few have."""
@@ -89,20 +89,21 @@ class MemberTable:
         self.gone: set[ProcessId] = set()
         """The members that have left or were evicted, and still have an entry in `others`."""
         self.evicting: dict[ProcessId, OpenEviction] = {}
-        """The evictions under way, by member; `evictions` writes them.
+        """The evictions under way, by the member being evicted. The module `evictions` maintains this table.
 
         A member may be here before its join is delivered.
         """
         self.final_counts: dict[ProcessId, int] = {}
-        """The final number of messages that the group has delivered from each evicted member. Later ones are lost."""
+        """How many messages the group has delivered from each evicted member. That member's later messages are lost."""
         self.joiners: dict[ProcessId, str] = {}
-        """The processes that wait to be admitted, each with its address if another member passed the request on."""
+        """The processes that wait to be admitted, each with its address if a member forwarded its join request."""
         self.parked: set[ProcessId] = set()
-        """The members that get no broadcasts until they have fetched what they lack; `repair` writes them."""
+        """The lagging members that get no broadcasts until they have fetched their missing dots; see `repair`."""
         self.is_steady = True
-        """If set, no membership work is pending: this process is a `MEMBER`, and `gone`, `evicting` and `joiners` are
-        empty. The quick paths of a delivery rely on this. Code that ends one of the conditions clears the flag, and
-        only `DotMembership.advance` sets it.
+        """If set, no membership work is pending: this process is a full member, and nobody is joining or departing.
+
+        That is, `gone`, `evicting` and `joiners` are empty, which the fast paths of delivery rely on. Code that ends
+        one of these conditions clears the flag, and only `DotMembership.advance` sets it.
         """
         self.route()
 

@@ -70,7 +70,7 @@ class KeptMessage(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1)
 
     dot: RawDot
     stable: bool
-    """Whether the event is `Stable`, and not `Delivered`."""
+    """True if the stored event is a `Stable` event, and false if it is a `Delivered` event."""
 
 
 class KeptMembership(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):

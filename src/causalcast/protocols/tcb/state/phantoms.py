@@ -56,7 +56,7 @@ class Phantoms:
         self.on_news: Callable[[], None] | None = None
         """A callback for a host that relays acknowledgements (phantoms).
 
-        It runs when `latest` changes, and must not call the process.
+        It runs whenever a member's latest acknowledgement changes, and must not call back into the protocol.
         """
         self.spared: set[ProcessId] = set()
         """The members that have asked this process not to send them acknowledgements (phantoms) directly."""
@@ -120,7 +120,7 @@ class Phantoms:
         self.idle.is_collected = bool(self.spared)
 
     def stop_sparing(self, name: ProcessId) -> None:
-        """Drop the requests to suppress acknowledgements to and from `name`, which has left or is being evicted."""
+        """Cancel the requests, to and from the departing member `name`, not to send acknowledgements directly."""
         self.sparing.discard(name)
         self.spare(name, on=False, is_neighbour=False)
 
@@ -135,7 +135,7 @@ class Phantoms:
         for origin, phantom in list(self.waiting.items()):
             is_current = origin in counted and delivered[origin] + delivered[origin + CONTROL] <= phantom.dots
             if is_current:
-                if phantom.context is not context:  # relayed acknowledgements share their causal contexts
+                if phantom.context is not context:  # compute once for acknowledgements that share a context
                     context = phantom.context
                     missing = [dot for dot in context if delivered.get(dot[0], 0) < dot[1]]
                 if missing:

@@ -30,14 +30,14 @@ class Vectors:
         self.reset(view)
 
     def reset(self, view: View) -> None:
-        """Reset all vectors to the columns of `view`: nothing is stable, and stability waits for no member."""
+        """Reset all version vectors for the members of `view`: nothing is stable, and stability waits for no member."""
         self.view = view
         self.lanes = Lanes(2 * len(self.view))
         self.heard: dict[ProcessId, int] = {}
         """The version vector that each other member has acknowledged by its latest dot or explicit acknowledgement."""
         self._stable = 0
         self.positions: dict[ProcessId, int] = {}
-        """The index of each other member's vector in the minimum tracker `all_have`."""
+        """The index of each other member's acknowledged vector in `all_have`, the tree that tracks their minimum."""
         self.all_have: Minima | None = None
         """The minimum of the members' acknowledged vectors.
 
@@ -122,7 +122,7 @@ class Vectors:
         self._reshape(self.view, self.lanes.wider(), nodes)
 
     def fit(self, largest: int) -> None:
-        """Widen the fields of the packed vectors until they fit counts up to `largest`. The graph must be empty."""
+        """Widen the fields of the packed version vectors until they fit `largest`. The causal graph must be empty."""
         while largest >= self.lanes.limit:
             self.widen(())
 

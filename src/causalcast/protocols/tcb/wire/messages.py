@@ -21,12 +21,12 @@ class DottedMessage(BroadcastMessage, frozen=True, array_like=True, gc=False, ta
 
     counter: int
     context: tuple[RawDot, ...]
-    """The dots of the immediate predecessors, whether messages or membership changes."""
+    """The dots (ids) of this message's immediate causal predecessors, whether messages or membership changes."""
     payload: bytes
     seen: tuple[RawDot, ...] | None = None
     """The message's immediate predecessors if membership changes are ignored; `None` if they equal `context`."""
     topic: str = ""
-    """The message's topic, which is only a label: all topics share one causal order."""
+    """The message's topic, which does not affect its routing or order: all topics share one causal order."""
     digest: int = 0
     """A checksum of the dot's content and whole causal past: see `digests`. It is 0 from a release without digests."""
     run: int = 0
@@ -44,7 +44,7 @@ class JoinDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=151)
     context: tuple[RawDot, ...]
     member: str
     address: str = ""
-    """The network address of `member`, in the format of its contact's host; see `Directory` in `protocols.layers`."""
+    """The network address of the joining `member`, as text from the host; see `Directory` in `protocols.layers`."""
     epoch: int = 0
     """The membership epoch in which `member` joins: see `View`."""
     digest: int = 0
@@ -80,13 +80,16 @@ class ForgetDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=15
     context: tuple[RawDot, ...]
     members: tuple[str, ...]
     epoch: int = 0
-    """The new membership epoch, higher than that of every `ForgetDot` in this dot's causal past: see `View`."""
+    """The membership epoch that this proposal begins; see `View`.
+
+    It is higher than the epoch of every earlier proposal to drop former members (`ForgetDot`) in its causal past.
+    """
     digest: int = 0
     run: int = 0
 
 
 class HoldDot(BroadcastMessage, frozen=True, array_like=True, gc=False, tag=168):
-    """The announcement of the origin's new `role` in the replication of `topic`: see `multicast.holders`."""
+    """Announces that its origin starts or stops acquiring or replicating `topic`: see `multicast.holders`."""
 
     counter: int
     context: tuple[RawDot, ...]
@@ -124,36 +127,39 @@ class JoinRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=156):
 
 
 class Welcome(WireMessage, frozen=True, array_like=True, gc=False, tag=157):
-    """The acknowledgement of the receiver's join. `dots` are the sender's own dots that the joiner may lack."""
+    """Acknowledges the receiver's join to the group, and carries the sender's own `dots` that the joiner may lack."""
 
     dots: tuple[Dotted, ...] = ()
 
 
 class Farewell(WireMessage, frozen=True, array_like=True, gc=False, tag=158):
-    """The acknowledgement of the receiver's leave, with the sender's counts of `messages` and changes (`others`)."""
+    """Acknowledges the receiver's leave, with the sender's counts of `messages` and membership changes (`others`)."""
 
     messages: int
     others: int
 
 
 class Carried(WireMessage, frozen=True, array_like=True, gc=False, tag=159):
-    """Dots forwarded for their origin: a joiner's own join, or a leaving member's copies of evicted members' dots."""
+    """Dots sent by a process other than their origin.
+
+    A joiner sends the membership change that admitted it. A leaving member sends its copies of evicted members' dots.
+    """
 
     dots: tuple[Dotted, ...]
 
 
 class Refusal(WireMessage, frozen=True, array_like=True, gc=False, tag=160):
-    """The receiver's request to join is not granted."""
+    """Tells the receiver that its request to join the group is refused."""
 
     reason: str = ""
 
 
 class Lacking(WireMessage, frozen=True, array_like=True, gc=False, tag=162):
-    """The sender asks for the dots beyond its `delivered` counts."""
+    """A repair request: the sender asks for the dots beyond `delivered`, its version vector of delivered dots."""
 
     delivered: tuple[RawDot, ...]
     reads_ahead: bool = False
-    """Whether the requester accepts several responses to one request, announced by `Supply.promised`."""
+    """Whether the sender of this repair request accepts several responses, announced by `Supply.promised`."""
 
 
 class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
@@ -164,13 +170,13 @@ class Supply(WireMessage, frozen=True, array_like=True, gc=False, tag=163):
     parked: bool
     """Whether the sender's broadcasts to the receiver are still suspended, so that the receiver must keep fetching."""
     promised: tuple[RawDot, ...] = ()
-    """The last dot of each per-origin sequence in the further repair responses that immediately follow."""
+    """For each origin, the last dot in the additional repair responses that the sender sends right after this one."""
     is_answer: bool = True
-    """False in the additional `Supply` messages that follow the first response to a request."""
+    """Whether this is the first response to a repair request. It is false in the additional responses."""
 
 
 class Parked(WireMessage, frozen=True, array_like=True, gc=False, tag=164):
-    """The sender has stopped sending broadcasts to the receiver, which must ask for them."""
+    """Tells a lagging member that the sender has suspended broadcasts to it, so it must request the missing dots."""
 
 
 class SpareRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=173):
@@ -183,14 +189,14 @@ class SpareRequest(WireMessage, frozen=True, array_like=True, gc=False, tag=173)
 
 
 class Vote(WireMessage, frozen=True, array_like=True, gc=False, tag=165):
-    """The members that the sender wants evicted. A vote replaces the sender's votes of lower number."""
+    """An eviction vote: the members that the sender wants evicted. It replaces earlier votes, of lower `number`."""
 
     number: int
     against: tuple[str, ...]
 
 
 class Pages(WireMessage, frozen=True, array_like=True, gc=False, tag=166):
-    """Numbered pages of old unstable messages, which the admitting member sends a joiner before its state."""
+    """Numbered pages of old unstable messages, which the admitting member sends a joiner before the state transfer."""
 
     pages: dict[int, bytes]
 
@@ -213,7 +219,10 @@ PayloadId: TypeAlias = tuple[str, int, int]
 
 
 class Want(WireMessage, frozen=True, array_like=True, gc=False, tag=170):
-    """A request for missing multicast payloads, of which the first blocks the sender. It replaces earlier requests."""
+    """A request for missing multicast payloads, which replaces its sender's earlier requests.
+
+    The first of the payloads blocks delivery at the sender.
+    """
 
     number: int
     payloads: tuple[PayloadId, ...]
@@ -230,10 +239,13 @@ class Have(WireMessage, frozen=True, array_like=True, gc=False, tag=171):
 
     found: tuple[Copied, ...]
     denied: tuple[PayloadId, ...]
-    """The requested payloads that the sender lacks, and will accept only from the processes in `members`."""
+    """The requested multicast payloads that the responder lacks, and will accept only from `members` from now on."""
     members: tuple[str, ...]
     void: tuple[PayloadId, ...] = ()
-    """The `denied` payloads that the sender has found to be permanently lost. Journals of release 0.5.0 have it too."""
+    """The requested payloads that the responder has found to be permanently lost: a subset of `denied`.
+
+    Journals of release 0.5.0 have this field too.
+    """
 
 
 class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -323,7 +335,7 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     join: RawDot
     names: tuple[str, ...]
     members: tuple[TransferredMember, ...]
-    """All members except the joiner and the member that admits it."""
+    """The members listed in this state transfer: all except the joiner and the member that admits it."""
     taken: tuple[int, ...]
     stable: tuple[int, ...]
     nodes: tuple[TransferredNode, ...]
@@ -343,9 +355,9 @@ class Transfer(WireMessage, frozen=True, array_like=True, gc=False, tag=161):
     born: dict[str, int] = msgspec.field(default_factory=dict)
     backlog: BacklogState | None = None
     final_counts: tuple[RawDot, ...] = ()
-    """The final message count of each evicted member; see `MemberTable.final_counts`."""
+    """How many messages the group has delivered from each evicted member; see `MemberTable.final_counts`."""
     payloadless: tuple[RawDot, ...] = ()
-    """For each origin, the counter up to which payloads may be missing; see `DotGraph.payloadless`."""
+    """For each origin, the counter up to which messages may lack their payload; see `DotGraph.payloadless`."""
     history: HistoryState | None = None
 
 
@@ -353,7 +365,7 @@ class TransferWithRoles(Transfer, frozen=True, array_like=True, gc=False, tag=17
     """The state transfer to a joiner in a group that multicasts, which adds the members' roles in each topic."""
 
     roles: dict[str, dict[str, int]] = msgspec.field(default_factory=dict)
-    """Each member's role in the replication of each topic; see `Holders.roles`."""
+    """For each topic, whether each member is acquiring, holding or dropping a replica; see `Holders.roles`."""
 
 
 class TransferAhead(TransferWithRoles, frozen=True, array_like=True, gc=False, tag=174):
@@ -373,11 +385,11 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     column: str
     counter: int
     stage: int
-    """`SLOT` (awaited, but not arrived), `RECEIVED`, `DELIVERED` or `STABLE`."""
+    """This dot's progress: `SLOT` (a placeholder for a dot that has not arrived), `RECEIVED`, `DELIVERED`, `STABLE`."""
     waits: int = 0
     """The number of this dot's immediate predecessors that are not delivered yet."""
     index: int = 0
-    """The position in the order of delivery at this process."""
+    """This dot's position in the local order of delivery."""
     past: int = 0
     """Once delivered: the packed vector of the dot itself and all that happened before it."""
     tag: Tag | None = None
@@ -390,9 +402,9 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
     digest: int = 0
     """The checksum of the dot's content and causal past once it is delivered; 0 until then."""
     succ: list[DotNode] | None = None
-    """Until the dot is delivered: the nodes that wait for it."""
+    """The graph nodes that are blocked on this dot, until it is delivered."""
     taken: bool = False
-    """For a node without an application event: whether the dot is in the causal past of this process's next dot."""
+    """Whether this process's next dot causally follows this one. Used only for dots that cause no application event."""
 
     @property
     def message(self) -> Dotted | None:
@@ -405,7 +417,7 @@ class DotNode(msgspec.Struct, eq=False, gc=False):
 
     @property
     def topic(self) -> str:
-        """The topic of a message."""
+        """The topic of this graph node's message; empty for a membership change."""
         kept = self.kept
         return kept.topic if type(kept) is DottedMessage else ""
 
