@@ -41,7 +41,7 @@ def close_lock(descriptor: int) -> None:
     """Release the lock on a descriptor of `open_lock`, and close it."""
     with _no_fork:
         _locks.discard(descriptor)
-        with contextlib.suppress(OSError):  # a child that was just forked may not have dropped its copy yet
+        with contextlib.suppress(OSError):  # unlock explicitly, since a forked child may still have the descriptor
             unlock(descriptor)
         os.close(descriptor)
 

@@ -25,7 +25,7 @@ class Burst(threading.local):
 
     calls = 0
     ends_at = 0.0
-    """The monotonic time after which the next send restarts the count. The sender sets it after each send."""
+    """The monotonic time after which a send starts a new burst of sends. The sender sets this time after each send."""
 
     def includes_next(self) -> bool:
         """Count a send, and return whether it is part of a burst, which begins after `WRITTEN_CALLS` sends."""
@@ -58,7 +58,7 @@ class Call[T]:
         self._answered.acquire()
 
     def result(self) -> T | None:
-        """Block until the member's thread has answered. Return the function's result, or `None` if it was declined."""
+        """Block until the member's thread has run or declined this call, and return the result (`None` if declined)."""
         self._answered.acquire()
         if self._error is not None:
             raise self._error
@@ -74,7 +74,10 @@ class Call[T]:
         self._step = None
 
     def run(self) -> bool:
-        """Run the caller's function, wake the caller, and return whether the result was not `None`."""
+        """Run the function that another thread has submitted, and wake that thread.
+
+        Return false for a `None` result.
+        """
         try:
             if (step := self._step) is not None:
                 self._result = self._context.run(step)
@@ -84,7 +87,7 @@ class Call[T]:
         return self._result is not None
 
     def decline(self) -> None:
-        """Wake the caller without running its function."""
+        """Wake the thread that has submitted this call, without running the submitted function."""
         self._answered.release()
 
 
@@ -99,7 +102,7 @@ class BurstCalls:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._calls: deque[Call[Any] | None] = deque()
-        """The pending calls. An entry of `None` makes the member's thread return to the event loop."""
+        """The calls that other threads have submitted. A `None` makes the member's thread return to its event loop."""
         self._arrival = threading.Lock()
         """Released to wake `_serve`. Unlike `queue.SimpleQueue`, a lock also works where threads are greenlets."""
         self._is_serving = False
@@ -138,7 +141,7 @@ class BurstCalls:
                 self._arrival.release()
 
     def _serve(self) -> None:
-        """Answer calls until one would have to wait, none comes for `COALESCE_S`, or `TURN_S` has passed."""
+        """Run other threads' calls until a call would block, none comes for `COALESCE_S`, or `TURN_S` has passed."""
         calls = self._calls
         if not calls:
             return

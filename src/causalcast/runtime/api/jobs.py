@@ -29,18 +29,20 @@ class Job[T]:
 
     def cancel(self) -> None:
         """Cancel the work. Any thread may call this."""
-        # `cancel` sets the flag and then reads `task`, and `_run` does the reverse, so no cancellation is missed.
+        # `cancel` sets `_is_cancelled` and then reads `task`, while `_run` sets `task` and then reads `_is_cancelled`.
+        # So no cancellation is missed.
         self._is_cancelled = True
         if (task := self.task) is not None:
             with suppress(RuntimeError):  # the loop has closed, so the task has ended
                 task.get_loop().call_soon_threadsafe(task.cancel)
 
     async def _run(self) -> T:
-        # Record the running task here. If the eagerly started coroutine raised `SystemExit`, the code that created the
-        # task would never receive it.
+        # Store the current task from inside the task. If the eagerly started coroutine raised `SystemExit`, the code
+        # that created the task would never receive the task object.
         self.task = cast("asyncio.Task[T]", asyncio.current_task())
         self.task.add_done_callback(self._on_end)
-        # The callback may refer to this job, and that cycle would keep the result alive until a garbage collection.
+        # The completion callback may refer to this job, and such a reference cycle would keep the job's result alive
+        # until a garbage collection.
         del self._on_end
         if self._is_cancelled:
             raise asyncio.CancelledError

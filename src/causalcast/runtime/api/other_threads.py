@@ -29,7 +29,8 @@ def read_from_outside[T](loop: asyncio.AbstractEventLoop, read: Callable[[], T])
     while loop.is_running():
         if wait([answer], LOOP_ANSWER_S).done:
             return answer.result()
-        # A long callback of the event loop has changed a collection during the read.
+        # The event loop is busy in a long callback, so read from this thread. Try again if that callback changes a
+        # collection during the read.
         with suppress(RuntimeError, LookupError):
             return read()
     return read()

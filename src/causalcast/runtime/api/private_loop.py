@@ -114,6 +114,7 @@ class PrivateLoop:
                     for task in tasks:
                         task.cancel()
                     loop.run_until_complete(asyncio.wait(tasks))
-                # During this last run of the event loop, the results of the cancelled tasks also reach their callers.
+                # While the event loop runs for the last time, the results of its cancelled tasks reach the waiting
+                # threads.
                 loop.run_until_complete(loop.shutdown_asyncgens())
                 loop.close()

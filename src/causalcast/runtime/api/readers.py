@@ -18,12 +18,12 @@ MOST_WARNINGS: Final = 100
 
 
 class Readers:
-    """Watches the tasks that iterate a member or its topics, to warn of misuse. Only a task that blocks is checked."""
+    """Warns of misuse by the tasks that iterate over a group or its topics. Only a task that blocks is checked."""
 
     def __init__(self, *, is_send_only: bool) -> None:
         self._is_send_only = is_send_only
         self._waiting: dict[asyncio.Event, asyncio.Task[Any] | None] = {}
-        """For the wake-up event of each awaited queue, the task that most recently began to wait for it."""
+        """For each event queue's `asyncio.Event`, the task that most recently began to wait for that queue."""
         self._checks: dict[str, asyncio.TimerHandle] = {}
         """For each iterated topic, the timer that will check whether it has a subscription."""
         self._warnings: set[str] = set()
@@ -65,7 +65,8 @@ class Readers:
         if has_had_events or host.has_subscription(topic):
             return
         if host.awaits_subscriptions:
-            # A program that subscribes to its topics one after another may not have reached this topic yet.
+            # Postpone the warning: a program that subscribes to its topics one after another may not have reached
+            # `topic`.
             self.expect_subscription(host, topic, queue)
         else:
             advice = "call `await topic.subscribe()` first"

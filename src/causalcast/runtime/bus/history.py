@@ -18,7 +18,7 @@ from causalcast.model import ProcessId, Tag
 ENTRIES: Final = 4096
 """The most (sender, topic) pairs whose last message number is remembered.
 
-It also limits the senders for which a summary of the dropped pairs is kept.
+It also limits the senders for which the highest number among their forgotten pairs is kept.
 """
 
 ALL_TOPICS: Final = ""
@@ -33,12 +33,12 @@ class History:
 
     def __init__(self) -> None:
         self.last: dict[tuple[ProcessId, str, str], int] = {}
-        """The last message's number, keyed by origin, the topic to which it was sent, and a topic that it contains.
+        """The last message's number, keyed by its sender, the topic to which it was sent, and a topic that it contains.
 
-        The two topics differ in a batch of several topics. Call `trim` after adding entries.
+        The two topics of a key differ only for a batch that mixes topics. Call `trim` after adding entries.
         """
         self._dropped: dict[ProcessId, int] = {}
-        """For each origin, the highest message number among the entries that `trim` has dropped."""
+        """For each sender, the highest message number that `trim` has dropped from the per-topic history."""
 
     def add_mixed(self, tag: Tag, keys: Iterable[str]) -> None:
         """Record a batch that has messages of the several topics `keys`."""

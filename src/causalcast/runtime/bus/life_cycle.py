@@ -12,11 +12,11 @@ class Stage(Enum):
     """The bus has not joined its group yet."""
     JOINED = auto()
     EVICTED = auto()
-    """A publisher has learned of an eviction, but the subscriptions still get the evicted member's last events."""
+    """A publisher has learned that the bus's member was evicted, but subscribers still get its remaining events."""
     REJOINING = auto()
     """The member was evicted, and the bus has not yet rejoined and announced which messages may be lost."""
     ENDED = auto()
-    """The bus is closing, is closed or has failed. Its member can still run, to get its last acknowledgements."""
+    """The bus is closing, is closed or has failed. Its group member may still run, to await acknowledgements."""
     ENDED_WHILE_REJOINING = auto()
 
 

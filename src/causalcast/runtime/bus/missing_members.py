@@ -33,7 +33,7 @@ from causalcast.runtime.transport.port_probes import PortProbes
 MAX_MISSING: Final = 64
 """The most evicted members, and the most unreachable members, that a bus remembers. The latest are kept."""
 LONG_EVICTED_S: Final = 600.0
-"""The time since an eviction after which the missing member no longer makes `close` raise an error."""
+"""How long after its eviction from the group a member that cannot be reached still makes `close` raise an error."""
 
 
 class _MissingMember(NamedTuple):
@@ -54,7 +54,7 @@ class MissingMembers:
         self._joined_at: dict[str, float] = {}
         """When each member name last joined the group.
 
-        It is recorded only on protocols that send joiners no earlier messages. There the names are a fixed list.
+        The time is recorded only on protocols that send joiners no earlier messages, where the names are a fixed list.
         """
         self._side = 1
         """The size of this member's partition at the last membership event: the reachable members and itself."""
@@ -64,12 +64,12 @@ class MissingMembers:
         now = time.monotonic()
         evicted_at = self._evicted_at
         if self._side > len(evicted_at):
-            # In the larger partition, forget evicted members after `MISSED_S`. Otherwise one crash would make every
-            # later `close` log a warning.
+            # If this bus is in the larger network partition, forget evicted members after `MISSED_S`. Otherwise one
+            # crash would make every later `close` log a warning.
             evicted_at = {name: at for name, at in evicted_at.items() if now - at < MISSED_S}
         evicted_at |= {name: now for name in event.evicted if name in self._silent}
         silent = [name for name in (*self._silent, *event.silent) if name not in event.evicted]
-        # A restarted process may join before or after its predecessor is reported as unreachable.
+        # A restarted member may join before or after its previous process is reported as unreachable.
         heard = host.liveness.peers.reachable()
         returned = set(map(member_name, (*event.joined, *event.back, *event.left, *heard)))
         self._evicted_at = {
@@ -93,7 +93,8 @@ class MissingMembers:
         ):
             return False
         unproved = [each for name, each in self._missing(host).items() if not has_ended(name)]
-        # Probe every port without short-circuiting, since `seem_to_have_ended` needs the results later.
+        # Probe the port of every member that may still run, without short-circuiting, since `seem_to_have_ended` needs
+        # all results later.
         refusals = [probes.refuses(each.address) and each.evicted_s is not None for each in unproved]
         return all(refusals)
 

@@ -17,7 +17,7 @@ from causalcast.runtime.transport.frames import BusClocks
 from causalcast.runtime.transport.port_probes import PROBED_PORTS, PortProbes
 
 PRESUMED_MEMBERS: Final = 8
-"""The most members of its address book that a bus suspects when it has lost its last neighbour in an overlay."""
+"""The most known members that a bus suspects of having failed when it loses its last neighbour in an overlay."""
 
 
 class PeerWatch:
@@ -80,7 +80,7 @@ class PeerWatch:
                 task.add_done_callback(self._probing.discard)
 
     def member_was_evicted(self) -> None:
-        """Note an eviction of this bus, which gives all its subscriptions a gap."""
+        """Note that this bus was evicted from its group, so that all its subscriptions get a gap (a loss report)."""
         self._fence.member_was_evicted()
         self._suspects.acquit_all()
 

@@ -33,8 +33,8 @@ Its new process may have bound the port before any probe could find the port clo
 RETURN_S: Final = 2 * HANDSHAKE_S
 """The time from a restarted peer's handshake until the bus decides whether to report lost messages (a gap).
 
-A dial that hung is retried by then. No message that comes meanwhile depends on a lost one, since its sender would hold
-that message or announce its loss.
+A hung connection attempt is retried within this time. No message that arrives meanwhile depends on a lost message,
+since its sender would have the lost message or would announce the loss.
 """
 KNOWN_NAMES: Final = SESSIONS
 """The most member names whose process id is remembered, and the most suspected members. The latest are kept."""
@@ -44,7 +44,10 @@ class _Suspect(NamedTuple):
     since: float
     host: str
     partition_size: int
-    """How many members this bus still reached, itself included, after it suspected this member and others with it."""
+    """How many members the bus still reached, itself included, after it lost contact with the suspected member.
+
+    Other members that became unreachable at about the same time are not counted.
+    """
     is_presumed: bool
 
 
@@ -59,7 +62,7 @@ class Suspects:
         """The suspected members that a new process has replaced, until the bus decides whether messages were lost."""
 
     def suspect(self, name: str, host: str, partition_size: int, now: float, *, is_presumed: bool = False) -> None:
-        """Note that a member on `host` has fallen silent, and that `partition_size` members remain."""
+        """Suspect the unreachable member `name` on `host`. `partition_size` members are still reachable."""
         self._suspects.setdefault(name, _Suspect(now, host, partition_size, is_presumed))
         _trim(self._suspects)
         for other, each in _together_with(now, self._suspects).items():
@@ -70,12 +73,15 @@ class Suspects:
         self._suspects.pop(name, None)
 
     def acquit_all(self) -> None:
-        """Forget all suspects, because the subscriptions get a gap for another reason."""
+        """Forget all suspected members, because subscribers are told of lost messages for another reason."""
         self._suspects.clear()
         self._replaced.clear()
 
     def meet(self, name: str, process: int, started_at: float, now: float) -> bool:
-        """Record a handshake from the bus `process`, and return whether to call `is_lost` after `RETURN_S`."""
+        """Record a handshake from the bus with the id `process`, under the member name `name`.
+
+        Return whether `is_lost` must check after `RETURN_S` if the name's previous process has lost messages.
+        """
         known = self._processes.pop(name, None)
         self._processes[name] = process
         _trim(self._processes)
@@ -92,7 +98,7 @@ class Suspects:
         return True
 
     def is_lost(self, name: str) -> bool:
-        """Return whether the previous process of this name may have lost messages, so that subscriptions get a gap."""
+        """Return whether the previous process of the member `name` may have lost messages that subscribers need."""
         if (found := self._replaced.pop(name, None)) is None:
             return False
         silent = _together_with(found.since, self._suspects)

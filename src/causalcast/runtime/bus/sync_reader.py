@@ -42,7 +42,7 @@ class BusThread(MemberThread):
     def hands_over(self) -> bool:
         """Whether the calling thread may sleep until the bus's thread wakes it with the next item."""
         is_running = self._watching is not None and self.is_in_this_process and not self.is_current
-        return is_running and not self.outbox  # a signal may have kept a publisher from waking the outbox
+        return is_running and not self.outbox  # after a signal, the outbox may have messages but not be woken
 
     async def _wake_readers_at_end(self) -> None:
         """Wake all blocked subscribers when the ending event loop cancels this task, even if `close` was cut short."""
@@ -99,24 +99,27 @@ class SyncReader[T](ABC):
         self._queue = queue
         self._was_entered = False
         self._taken: deque[T] = deque()
-        """The items that have left the subscription's queue, and that `receive` has not returned yet."""
+        """The messages or requests taken from the subscription's queue that `receive` has not returned yet."""
         self._sleepers: deque[threading.Lock] = deque()
-        """The lock of each thread that waits to be handed an item.
+        """One lock for each thread that sleeps until the bus's thread hands it a message or request.
 
         A reading thread appends its lock and then checks the queue, and the bus's thread fills the queue and then
-        checks the locks. So no thread sleeps while an item is available.
+        checks the locks. So no thread sleeps while the queue has an item.
         """
 
     @abstractmethod
     async def _take(self) -> list[T]:
-        """Wait for the next items, in the bus's thread. Raises as the iteration does."""
+        """Wait in the bus's thread for the next messages or requests.
+
+        Raises the errors of the wrapped async iterator.
+        """
 
     @abstractmethod
     def _take_ready(self) -> list[T]:
-        """Return the next items without waiting, or an empty list if a read would block or raise."""
+        """Return the queued messages or requests without waiting, or an empty list if a read would block or raise."""
 
     def receive(self, timeout: float | None = None) -> T:
-        """Return the next item. Raises `GapError`, `TimeoutError`, and `GroupClosedError` at the iteration's end."""
+        """Return the next message or request. Raises `GapError`, `TimeoutError`, and at the end `GroupClosedError`."""
         began = None
         while True:
             try:
@@ -146,17 +149,17 @@ class SyncReader[T](ABC):
                 is_woken = lock.acquire(timeout=-1 if seconds is None else min(seconds, threading.TIMEOUT_MAX))
         finally:
             if not is_woken:
-                with suppress(ValueError):  # the bus's thread has just removed the lock
+                with suppress(ValueError):  # the bus's thread may have just removed this sleeper's lock
                     self._sleepers.remove(lock)
         return is_woken
 
     def _ask(self, timeout: float | None, spent_s: float) -> None:
-        """Call into the bus's thread to fetch the next items into `_taken`. Raises as `receive` does."""
+        """Have the bus's thread fetch the next messages or requests into `_taken`. Raises the errors of `receive`."""
         self._thread.wait_in_order(self._fill, timeout, spent_s)
 
     async def _fill(self) -> None:
         try:
-            if not self._taken:  # an item may have arrived since the caller checked
+            if not self._taken:  # a message may have arrived since the reading thread checked
                 self._taken.extend(await self._take())
         except StopAsyncIteration:
             raise GroupClosedError("the subscription has ended, or its bus is closed") from None
@@ -213,7 +216,8 @@ class SyncReader[T](ABC):
 
         if not self._was_entered:
             raise RuntimeError("a subscription or a service can be stopped only after its `with` block has begun")
-        # This must not wait. A signal may have interrupted a call that holds a lock which the bus's thread needs.
+        # `stop` must not block: it may run in a signal handler, and the interrupted call may hold a lock that the bus's
+        # thread needs.
         with suppress(GroupClosedError):
             self._thread.submit(stop)
 
@@ -234,7 +238,7 @@ class SyncReader[T](ABC):
 
         try:
             self._thread.wait_in_order(enter)
-        except KeyboardInterrupt:  # entering may have succeeded in the bus's thread
+        except KeyboardInterrupt:  # the subscription or service may already be open in the bus's thread
             self.__exit__()
             raise
         self._was_entered = True

@@ -28,20 +28,20 @@ def write_at(file: int, data: bytes | memoryview, offset: int) -> None:
 
 
 def rewrite(file: int) -> None:
-    """Write a file over itself, so that the next sync covers all that can be read of it. Raises `OSError`."""
+    """Overwrite a file with its own content, so that the next sync writes all its pages to disk. Raises `OSError`."""
     for offset in range(0, os.fstat(file).st_size, REWRITE_BYTES):
         write_at(file, pread(file, REWRITE_BYTES, offset), offset)
 
 
 def move_into_place(draft: Path, path: Path) -> None:
-    """Move the finished file `draft` into place as `path`, unless another process was first. Raises `OSError`."""
+    """Rename the finished file `draft` to `path`, unless another process has created `path`. Raises `OSError`."""
     try:
         os.link(draft, path)
     except FileExistsError:
         return
     except OSError:
-        # The file system has no hard links (FAT, SMB, some container volumes). A rename overwrites, so lock the
-        # directory.
+        # The file system has no hard links (FAT, SMB, some container volumes). A rename would overwrite an existing
+        # file, so lock the directory around it.
         folder = os.open(path.parent, os.O_RDONLY)
         try:
             wait_for_lock(folder)
@@ -87,7 +87,7 @@ class DiskWorker:
         return job()
 
     def stop(self) -> None:
-        """Stop the worker thread after the queued jobs, skipping their pauses."""
+        """Stop the disk thread after its queued jobs, without the pauses that the jobs ask for."""
         self._stopping.set()
         self._jobs.put(None)
 
@@ -100,7 +100,8 @@ class DiskWorker:
                 on_end(error)
             else:
                 on_end(None)
-            # Drop the reference while the thread is idle, because a job may hold a whole snapshot in memory.
+            # Drop the reference to the finished job while the thread is idle, because a job may hold a whole snapshot
+            # in memory.
             del job
 
 
@@ -119,7 +120,7 @@ def when_done(job: Future[None], callback: Callable[[], object]) -> None:
 
 
 async def finished(job: Future[None]) -> None:
-    """Wait for `job`, and raise what it raised. Cancelling this leaves the job running."""
+    """Wait for the disk job `job`, and raise its exception, if any. Cancelling the wait leaves the job running."""
     ended = asyncio.Event()
     when_done(job, ended.set)
     await ended.wait()

@@ -17,12 +17,12 @@ class RejoinState(msgspec.Struct, frozen=True, array_like=True):
     """The data that a member keeps for its next join, after it was evicted or has left its group."""
 
     contacts: tuple[tuple[str, int], ...] = ()
-    """The addresses of the other members of its group."""
+    """The addresses of the other members of the group that the member is to rejoin."""
     unconfirmed: tuple[Lost, ...] = ()
-    """The messages that not all members had acknowledged at this member's eviction or leave, and that may be lost.
+    """The messages that may be lost, since not all members had acknowledged them when this member was evicted or left.
 
-    See `lost`. In these events, `certain` means that no other message has both the same id (dot) and the same run
-    (start of the sender's process).
+    See `lost`. In each `Lost` event, `certain` means that the message id (dot) and the run (start of the sender's
+    process) together identify only one message.
     """
     runs: tuple[int, ...] = ()
     """For each possibly lost message in `unconfirmed`, the number that identifies the start of its sender's process."""
@@ -31,9 +31,9 @@ class RejoinState(msgspec.Struct, frozen=True, array_like=True):
     donor: tuple[str, int] | None = None
     """The address of the member whose state is to be copied."""
     given_up: tuple[Gap, ...] = ()
-    """The messages that every member had acknowledged, but that the member to resync from lacks.
+    """The messages that every member had acknowledged, but that are missing from the state that a resync copies.
 
-    An operator has chosen to discard them.
+    An operator has chosen to discard these messages.
     """
 
 
@@ -50,7 +50,7 @@ class Lifecycle(msgspec.Struct, array_like=True):
     ended_as: str = ""
     """`WAS_EVICTED` or `HAS_LEFT`, once the incarnation has ended. It is empty before."""
     busy: bool = False
-    """Whether the protocol was delaying joiners when the snapshot was taken."""
+    """Whether the protocol was delaying the admission of joining processes when the snapshot was taken."""
     takes_state: bool = False
     """Whether the member joined with a state transfer from the member that admitted it."""
     unused: bytes | None = None
@@ -61,13 +61,13 @@ class Lifecycle(msgspec.Struct, array_like=True):
     applies: bool = False
     """Whether the journal keeps the application's state."""
     outdated: bool = False
-    """Whether this incarnation ended because it had lost state, so that it may have used a message id twice."""
+    """Whether the member's incarnation ended because it had lost state, and so may have used a message id twice."""
     rejoin_state: RejoinState = RejoinState()
-    """The previous incarnation's data for rejoining, such as possibly lost messages, as far as it is unresolved."""
+    """The unresolved data that the member's previous incarnation left for rejoining, such as possibly lost messages."""
     donor: str = ""
-    """The member whose state the next incarnation must copy (resync from).
+    """The peer whose state this member's next incarnation must copy (resync from).
 
-    This field and the next two come from the record `RemovalNoticed` that ended this incarnation.
+    This field and the next two come from the journal record `RemovalNoticed`, which ended the current incarnation.
     """
     donor_address: tuple[str, int] | None = None
     forced: bool = False

@@ -65,7 +65,10 @@ class JournalLock:
         self._descriptor = descriptor
         self._process = os.getpid()
         self.found_mark: SyncMark | None = None
-        """The log position that an earlier run had synced, read from the lock file. `mark` clears it."""
+        """The log position that an earlier run had synced to disk, read from the lock file.
+
+        The method `mark` resets it.
+        """
         with contextlib.suppress(OSError):
             self.found_mark = SyncMark.decoded(os.pread(descriptor, _READ_BYTES, 0))
 
@@ -76,7 +79,10 @@ class JournalLock:
             os.pwrite(self._descriptor, mark.encoded(), 0)
 
     def close(self) -> None:
-        """Release the lock. Remove the lock file, unless the next start still needs the synced log position in it."""
+        """Unlock the journal.
+
+        Remove the lock file, unless it records a synced log position that the next start needs.
+        """
         if self._descriptor < 0:
             return
         if self._process == os.getpid() and self.found_mark is None and not self.name.is_lost():

@@ -50,12 +50,13 @@ def _copy(path: Path, copy: Path) -> None:
     try:
         with _unless_in_use(path), path.open("rb") as file:
             try:
-                # Keeps a member from opening the journal during the copy.
+                # A shared lock keeps a member from opening the journal while the journal is being copied.
                 fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError, PermissionError:
                 raise _in_use(path) from None
             with copy.open("wb") as target:
-                # Opening and closing the file a second time would release its POSIX lock.
+                # Copy from the open descriptor, since opening and closing the file a second time would release its
+                # POSIX lock.
                 shutil.copyfileobj(file, target)
             for suffix, beside in (("-wal", path.resolve()), ("-tail", path)):
                 with contextlib.suppress(FileNotFoundError):

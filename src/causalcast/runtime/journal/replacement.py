@@ -24,7 +24,7 @@ class Replacement:
 
     @property
     def is_undecided(self) -> bool:
-        """Whether a replacement has begun and is neither committed nor rolled back, so that `FILE.old` exists."""
+        """Whether a journal's replacement has begun and is neither committed nor rolled back: `FILE.old` exists."""
         return self._old.exists()
 
     def begin(self) -> None:

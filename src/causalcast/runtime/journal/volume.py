@@ -27,25 +27,25 @@ _WRITTEN_BYTES: Final = 16 * 1024
 MAX_GROWTH: Final = 4
 """The largest step, in multiples of `TAIL_BYTES`, by which the write-ahead file grows.
 
-Below this limit the file doubles, because each extent takes a file descriptor.
+Below this limit the file doubles in size, because each added region takes a file descriptor.
 """
 _PIECE_BYTES: Final = 16 * 1024
-"""The size of the writes that fill a new extent for small records with zeros.
+"""The size of each write that zero-fills a new region of the write-ahead file, if the region is for small records.
 
-Linux caches a file in units as large as the writes that created it, and a write through a mapping dirties a whole unit.
-An extent created by one write might go to the disk as a whole at every sync. The kernel drops clean pages when memory
-is short, so every later write has this size too, and the mapping has no read-ahead.
+Linux caches a file in units as large as the writes that created it, and a write through a memory mapping dirties a
+whole unit. A region created by one write might go to the disk as a whole at every sync. The kernel drops clean pages
+when memory is short, so every later write has this size too, and the mapping has no read-ahead.
 """
 _ZEROS: Final = memoryview(bytes(MAX_GROWTH * TAIL_BYTES))
-"""The zeros with which extents are wiped. The buffer is never modified, so it takes no physical memory."""
+"""Zeros for erasing regions of the write-ahead file. The buffer is never modified, so it takes no physical memory."""
 WORD: Final = 8
 _ONE_WORD: Final = struct.Struct("=Q")
 _BEFORE = 5
 _VOLUME = 6
 FIRST = 7
-"""The offsets, in 8-byte words, of the previous log segment's length, this segment's number, and its first record."""
+"""Offsets in a log segment, in 8-byte words: of the previous segment's length, its own number and its first record."""
 PRELUDE: Final = 2
-"""The number of 8-byte words before a record's data: its length and its checksum."""
+"""The number of 8-byte words before a journal record's data, which hold the record's length and checksum."""
 TAKE: Final = 1 << 63
 CHECKED: Final = 32
 """The bit at which the checksum begins in the header word that holds a log segment's number."""
@@ -70,11 +70,11 @@ class _Extent:
 
     @property
     def used(self) -> int:
-        """The size of the records in bytes."""
+        """The size in bytes of the records in this log segment."""
         return (self._position - FIRST) * WORD
 
     def _write_at(self, start: int, data: bytes | memoryview) -> None:
-        """Write `data` at the byte `start` of the extent. Raises `OSError`."""
+        """Write `data` at the offset `start` in this region of the write-ahead file. Raises `OSError`."""
         whole = memoryview(data)
         for at in range(0, len(whole), self._piece_bytes):
             write_at(self._file, whole[at : at + self._piece_bytes], self._offset + start + at)
@@ -102,7 +102,7 @@ class MappedVolume(_Extent):
         """
 
     def begin(self, incarnation: int, number: int, before: int) -> None:
-        """Start the log segment `number` in this free extent. The previous segment has `before` bytes."""
+        """Start the log segment `number` in this free file region. The previous segment has `before` bytes."""
         self.number = number
         self._position = FIRST
         self._checked = FIRST, checksum_seed(incarnation, number)
@@ -110,13 +110,13 @@ class MappedVolume(_Extent):
         self._words[_VOLUME] = volume_word(incarnation, number)
 
     def take(self, time_ns: int) -> bool:
-        """Append the one-word record that an event was consumed at `time_ns`, and return whether it fitted."""
+        """Append an 8-byte record that an event was consumed at `time_ns`. Return false if the log segment is full."""
         if self._torn:
             self._wipe_tail()
         position = self._position
         if position >= self._last:
             return False
-        # The following word is already zero, which marks the end of the log, so this one write completes the record.
+        # The next 8-byte word is already zero, which marks the end of the log, so a single write completes the record.
         self._words[position] = TAKE | time_ns
         self._position = position + 1
         return True
@@ -134,7 +134,7 @@ class MappedVolume(_Extent):
         words = self._words
         checked = end, crc32(body, self._until(position))
         self._torn = True
-        # Clear the record's first word, where an interrupted call may have left an 8-byte record of a consumed event.
+        # Clear the new record's first 8 bytes, where an interrupted call may have left the record of a consumed event.
         words[position] = 0
         if length < _WRITTEN_BYTES or not self._write(start, body):
             self._bytes[start : start + length] = body
@@ -147,7 +147,7 @@ class MappedVolume(_Extent):
         return True
 
     def _write(self, start: int, data: bytes | memoryview) -> bool:
-        """Write `data` with a system call instead of through the mapping, and return whether that succeeded."""
+        """Write `data` with a system call instead of through the memory mapping, and return whether that succeeded."""
         try:
             self._write_at(start, data)
         except OSError:
@@ -155,7 +155,10 @@ class MappedVolume(_Extent):
         return True
 
     def _wipe_tail(self) -> None:
-        """Zero everything after the last record. An interrupted record is kept if the running checksum includes it."""
+        """Zero the log segment after its last record.
+
+        An interrupted record stays if the running checksum includes it.
+        """
         position = max(self._position, self._checked[0])
         self._position = position
         self._words[position] = 0
@@ -163,7 +166,7 @@ class MappedVolume(_Extent):
         self._torn = False
 
     def _until(self, position: int) -> int:
-        """Return the checksum of all records before `position`."""
+        """Return the checksum of the log segment's records before `position`."""
         checked, checksum = self._checked
         if checked == position:
             return checksum
@@ -181,7 +184,7 @@ class MappedVolume(_Extent):
         self.release_pages()
 
     def wipe(self) -> None:
-        """Zero the extent for reuse. SQLite must already have its records, or a snapshot that replaces them."""
+        """Zero this region of the write-ahead file for reuse. SQLite must have its records, or a later snapshot."""
         self._words[_VOLUME] = 0
         end = self._position * WORD
         for start in range(FIRST * WORD, end, len(_ZEROS)):
@@ -198,7 +201,7 @@ class MappedVolume(_Extent):
             self._map.madvise(mmap.MADV_DONTNEED)
 
     def close(self) -> None:
-        """Unmap the extent."""
+        """Unmap this region of the write-ahead file from memory."""
         self._words.release()
         self._bytes.release()
         self._map.close()
@@ -217,19 +220,22 @@ class WrittenVolume(_Extent):
         """The running checksum of all records in this log segment."""
 
     def begin(self, incarnation: int, number: int, before: int) -> None:
-        """Start the log segment `number` in this free extent, after a segment of `before` bytes. Raises `OSError`."""
+        """Start the log segment `number` in this free file region, after a segment of `before` bytes.
+
+        Raises `OSError`.
+        """
         self._write_at(_BEFORE * WORD, _ONE_WORD.pack(before) + _ONE_WORD.pack(volume_word(incarnation, number)))
         self.number = number
         self._position = FIRST
         self._checksum = checksum_seed(incarnation, number)
 
     def take(self, time_ns: int) -> bool:
-        """Append the one-word record that an event was consumed at `time_ns`, and return whether that worked."""
+        """Append an 8-byte record that an event was consumed at `time_ns`, and return whether the append succeeded."""
         word = _ONE_WORD.pack(TAKE | time_ns)
         return self._append(word, b"", self._position + 1, crc32(word, self._checksum))
 
     def put(self, body: bytes) -> bool:
-        """Add a record with `body`, which must not be empty, and return whether that worked."""
+        """Append a record with the nonempty `body` to the log segment, and return whether the append succeeded."""
         end = self._position + PRELUDE + (len(body) + WORD - 1) // WORD
         if end > self._last:
             return False
@@ -263,13 +269,16 @@ class WrittenVolume(_Extent):
     def end(self) -> None:
         """Close the log segment to further records, and hide any record that an interrupted write has left."""
         if self._torn:
-            # Zero the length of the interrupted record. If that fails because the disk is full, the length was never
-            # written, so the record is invisible anyway.
+            # Zero the length field of the record whose write was interrupted. If the disk is too full for that, the
+            # length was never written, so the record is invisible anyway.
             with suppress(OSError):
                 self._write_at(self._position * WORD, bytes(WORD))
 
     def wipe(self) -> None:
-        """Zero the extent for reuse, once SQLite has or replaces its records. Raises `OSError`, and may be retried."""
+        """Zero this region of the write-ahead file for reuse. SQLite must have its records, or a later snapshot.
+
+        Raises `OSError`, and may be retried.
+        """
         self._write_at(_VOLUME * WORD, bytes(WORD))
         end = (self._room if self._torn else self._position) * WORD
         for start in range(FIRST * WORD, end, len(_ZEROS)):
@@ -278,7 +287,7 @@ class WrittenVolume(_Extent):
         self.error = None
 
     def release_pages(self) -> None:
-        """Do nothing, since no page of the extent is in the process's memory."""
+        """Do nothing, since this region of the write-ahead file is not mapped into the process's memory."""
 
     def close(self) -> None:
         """Do nothing, since the `Tail` object owns and closes the file descriptor."""
@@ -288,7 +297,7 @@ type Volume = MappedVolume | WrittenVolume
 
 
 def volume_at(file: int, offset: int, size: int) -> Volume:
-    """Return a log segment for a zero-filled extent, memory-mapped where that is safe. Raises `OSError`."""
+    """Return a log segment in a zero-filled file region, memory-mapped where that is safe. Raises `OSError`."""
     return (MappedVolume if overwrites_in_place(file) else WrittenVolume)(file, offset, size)
 
 

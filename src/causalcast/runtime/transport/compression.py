@@ -73,9 +73,9 @@ class Inflater:
         self._plain = False
         self._is_deflated = False
         self._lacking = 0
-        """How many bytes of the present record's body are still to come."""
+        """How many bytes of the compressed record that is being received are still to come."""
         self._room = 0
-        """How many more bytes the present record may inflate to."""
+        """How many more bytes the compressed record that is being received may decompress to."""
 
     @cached_property
     def _stream(self) -> zlib._Decompress:
@@ -97,7 +97,7 @@ class Inflater:
         return b"".join(parts)
 
     def _begin_record(self) -> bool:
-        """Consume the header of the next record from the buffer, and return whether a record follows."""
+        """Consume the header of the next compressed record from the buffer, and return whether there is one."""
         if self._plain or len(self._buffer) < _WORD.size:
             return False
         (word,) = _WORD.unpack_from(self._buffer)

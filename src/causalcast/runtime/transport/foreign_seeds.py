@@ -35,7 +35,10 @@ class ForeignSeeds:
         return self._refusals.reason(self._loop.time())
 
     def is_listed(self, address: Address) -> bool:
-        """Return whether a configured entry resolves to the IP address that last answered at `address`. O(entries)."""
+        """Return whether a configured seed resolves to the IP address that last answered at `address`.
+
+        Costs O(seeds).
+        """
         host = self._reached.get(address, address.host)
         return any(each.port == address.port and self._names.leads_to(each, host) for each in self.entries)
 
@@ -55,7 +58,7 @@ class ForeignSeeds:
             self._overruling = self._loop.call_later(FOREIGN_GRACE_S, self.stop)
 
     def stop(self) -> None:
-        """Send the deployment digest in handshakes again, so that members of other deployments are refused again."""
+        """Resume sending this deployment's digest in handshakes, so that members of other deployments are refused."""
         self._deployment.is_overruled = False
         if self._overruling is not None:
             self._overruling.cancel()

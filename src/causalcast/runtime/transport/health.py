@@ -19,11 +19,11 @@ from causalcast.model import ProcessId
 from causalcast.runtime.limits import ABSENT_S, ANSWER_LEAST_S, ANSWER_ROUND_TRIPS, PROBE_QUIET_S, SILENCE_S
 
 _IDLE_BYTES: Final = 8 * 1024
-"""A link that carried fewer bytes during a probe counts as idle, so the probe measured no queueing delay."""
+"""A link that carried fewer bytes than this during a probe is idle, so the probe's round trip has no queueing delay."""
 _SAMPLES: Final = 8
-"""The number of recent round-trip measurements to keep. The minimum counts, as the others include queueing."""
+"""How many recent round-trip times to keep. Their minimum is used, since longer times include queueing."""
 _ECHO_SLACK_S: Final = 0.1
-"""The seconds beyond two round trips that a probe's echo may take before it counts as delayed by a queue."""
+"""The seconds beyond two round trips that the reply to a probe may take before it counts as delayed by a queue."""
 _QUEUED_ECHO_S: Final = 1.0
 """A probe's reply that takes longer than this always counts as delayed by a queue, whatever the measured round trip.
 
@@ -32,7 +32,10 @@ A measured round trip this long was itself caused by a queue.
 _DATA_BYTES: Final = 4 * 1024
 """The received bytes that count as data traffic. Control frames alone never reach this within `patience_s`."""
 _MARKS: Final = 256
-"""The most reports of a peer's send position to keep. Later ones are dropped, so `behind_s` may be too low."""
+"""The most reports to keep of how many frames a peer has queued.
+
+Later reports are dropped, so the estimate of the link's lag, `behind_s`, may be too low.
+"""
 
 
 class LinkHealth(msgspec.Struct, frozen=True):
@@ -41,7 +44,10 @@ class LinkHealth(msgspec.Struct, frozen=True):
     peer: ProcessId
     connected: bool = False
     is_silent: bool = True
-    """Whether the link is down, or no byte has come within `patience_s` of a probe. A slow link is not silent."""
+    """Whether the link is down, or no byte has come within the timeout `patience_s` of a probe.
+
+    A slow link is not silent.
+    """
     round_trip_s: float | None = None
     """The least of the recent round trips; `None` before the first is measured."""
     patience_s: float = ANSWER_LEAST_S
@@ -57,17 +63,23 @@ class LinkHealth(msgspec.Struct, frozen=True):
     relayed_by: ProcessId = ""
     """The member that relays the peer's messages while the direct link to the peer is down or far behind."""
     is_receiving: bool = False
-    """Whether data, and not only probes, has come within `patience_s`. A peer whose disk hangs sends only probes."""
+    """Whether the peer has sent data, and not only probes, within the timeout `patience_s`.
+
+    A peer whose disk hangs sends only probes.
+    """
 
 
 class PeerMonitor:
-    """The measurements of one peer, across its connections. Connections write the counters, and a mesh the rest."""
+    """The traffic counters and round-trip times of one peer, across all its connections.
+
+    The connections update the counters, and the mesh of links updates the other measurements.
+    """
 
     def __init__(self) -> None:
         self.sent = 0
         self.received = 0
         self.heard = -math.inf
-        """The loop time from which the peer's silence counts: its last byte, or a later reset of the timer."""
+        """The event-loop time from which the peer counts as silent: its last byte, or a later reset of the timeout."""
         self.report = (-math.inf, 0)
         """When the last answered probe was sent, and the next frame number that the peer reported in its reply."""
         self._samples: deque[float] = deque(maxlen=_SAMPLES)
@@ -75,7 +87,7 @@ class PeerMonitor:
         """When the outstanding probe was sent, or `None` if no probe awaits its echo."""
         self._last_probe = -math.inf
         self._echo_s = 0.0
-        """The seconds from the last answered probe to its echo."""
+        """The round-trip time in seconds of the last probe that the peer has answered."""
         self._bytes_at_probe = 0
         self._received_at_probe = 0
         self._data_heard = -math.inf
@@ -87,7 +99,7 @@ class PeerMonitor:
         The peer counts as silent until a later byte arrives.
         """
         self._marks: deque[tuple[int, float]] = deque()
-        """Sequence numbers that the peer has reported and that have not arrived yet, each with the report's time."""
+        """The frame numbers that the peer has reported as queued and that have not arrived, with the reports' times."""
 
     @property
     def round_trip_s(self) -> float | None:
@@ -101,11 +113,11 @@ class PeerMonitor:
 
     @property
     def is_probing(self) -> bool:
-        """Whether a probe waits for its echo."""
+        """Whether a round-trip probe to the peer is still unanswered."""
         return self._probed_at is not None
 
     def measured(self, round_trip_s: float, *, may_be_queued: bool) -> None:
-        """Add a round-trip measurement. If it `may_be_queued` behind data, it is used only if it is a new minimum."""
+        """Record a round-trip time. If its probe `may_be_queued` behind data, record it only if it is the lowest."""
         if not may_be_queued or round_trip_s < min(self._samples, default=math.inf):
             self._samples.append(round_trip_s)
 
@@ -121,7 +133,7 @@ class PeerMonitor:
         return now - self._data_heard < self.patience_s
 
     def is_queued(self, now: float) -> bool:
-        """Return whether the last probe or its echo was delayed by a queue, as on a saturated network link."""
+        """Return whether the last probe or its reply was delayed by a queue, as on a saturated network link."""
         pending_s = 0.0 if self._probed_at is None else now - self._probed_at
         return max(self._echo_s, pending_s) > min(2 * (self.round_trip_s or math.inf) + _ECHO_SLACK_S, _QUEUED_ECHO_S)
 
@@ -134,13 +146,13 @@ class PeerMonitor:
             self._bytes_at_probe = self.sent + self.received
             self._received_at_probe = self.received
         if self._probed_at is not None and self._deadline is None:
-            # Use a timer, since the event loop reads its sockets before it runs timers. A pause of this process then
-            # does not count as the peer's silence.
+            # Detect the probe's timeout with a timer, since the event loop reads its sockets before it runs timers. A
+            # pause of this process then does not count as the peer's silence.
             self._deadline = asyncio.get_running_loop().call_later(self.patience_s, self._expire, self.heard)
         return wants_probe
 
     def echoed(self, now: float, next_number: int) -> None:
-        """Record the echo of the outstanding probe, which reports the peer's next sequence number."""
+        """Record the reply to the outstanding probe. The reply reports the peer's next frame number."""
         if self._probed_at is not None:
             self._echo_s = now - self._probed_at
             was_idle = self.sent + self.received - self._bytes_at_probe < _IDLE_BYTES
@@ -162,7 +174,7 @@ class PeerMonitor:
         return max(now - marks[0][1] if marks else 0.0, self._echo_delay_s(now))
 
     def _echo_delay_s(self, now: float) -> float:
-        """Return the seconds by which an echo is overdue while data arrives, as it cannot pass the kernel's queue."""
+        """Return the seconds by which a probe's reply is overdue because it is queued behind arriving data."""
         if self._probed_at is None or self.received - self._received_at_probe < _IDLE_BYTES:
             return 0.0
         return max(now - self._probed_at - 2 * (self.round_trip_s or 0.0) - _ECHO_SLACK_S, 0.0)
@@ -189,6 +201,6 @@ class PeerMonitor:
         if self.heard == heard:
             self._silent_at = heard
         elif self._probed_at is not None:
-            # Bytes have come, but not the echo: the silence counts from the last of them.
+            # The peer has sent bytes, but no reply to the probe. Count its silence from the last byte received.
             loop = asyncio.get_running_loop()
             self._deadline = loop.call_at(self.heard + self.patience_s, self._expire, self.heard)

@@ -32,10 +32,10 @@ since the last acknowledgement, and the bytes that wait to be sent.
 
 
 class Watched(Protocol):
-    """What `KeepAlive` needs of a connection."""
+    """The interface that `KeepAlive`, the detector of dead network paths, needs from a connection."""
 
     def report_next_write(self) -> None:
-        """Call `KeepAlive.has_written` at the next write."""
+        """Arrange for the connection's next write to call `KeepAlive.has_written`."""
 
     def drop(self, error: LinkError) -> None:
         """Abort the connection at once, with `error` as the reason."""
@@ -49,7 +49,7 @@ class KeepAlive:
         self.period_s = KEEP_ALIVE_S
         """The idle seconds before a TCP keep-alive probe that this process requests. Set it before connecting."""
         self._sockets: dict[Watched, tuple[Any, int]] = {}
-        """For each connection whose writes are watched, its socket and the seconds in which an answer is due."""
+        """For each watched connection, its socket and the seconds within which TCP must acknowledge its writes."""
         self._unconfirmed: dict[Watched, None] = {}
         """The connections whose latest bytes may not have reached the other machine."""
         self._timer: asyncio.TimerHandle | None = None
@@ -92,7 +92,8 @@ class KeepAlive:
         for connection in list(self._unconfirmed):
             connected, limit_s = self._sockets[connection]
             retransmissions, probes, in_flight, quiet_ms, unsent = _progress(connected)
-            # The kernel rarely probes a receiver that has stopped reading, so one unanswered probe proves nothing.
+            # The kernel rarely sends TCP probes to a receiver that has stopped reading, so one unanswered probe does
+            # not prove that the path is dead.
             if (retransmissions or probes > 1) and quiet_ms >= 1000 * limit_s:
                 dead[connection] = limit_s
             elif not (in_flight or unsent):
@@ -104,7 +105,7 @@ class KeepAlive:
 
 
 def _progress(connected: Any) -> tuple[int, ...]:
-    """Return the fields of `_TCP_INFO`, or zeros if the kernel does not tell."""
+    """Return the socket's TCP statistics that `_TCP_INFO` selects, or zeros if the kernel does not provide them."""
     try:
         return _TCP_INFO.unpack(connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
     except OSError, ValueError, AttributeError, struct.error:

@@ -14,7 +14,10 @@ from causalcast.runtime.transport.dialling import Candidate, connect
 from causalcast.runtime.transport.frames import CLOSE, HEADER, REFUSED, SAME_TLS, TLS_HANDSHAKE
 
 MISMATCHES: Final = 16
-"""The most addresses with a wrong secret or TLS setting to record. One is enough to keep a bus from bootstrapping."""
+"""The most peer addresses to record as having another secret or TLS setting.
+
+One such address keeps a bus from bootstrapping a group.
+"""
 
 
 class Mismatches:
@@ -45,8 +48,8 @@ async def is_member_without_tls(candidate: Candidate) -> bool:
         async with asyncio.timeout(HANDSHAKE_S):
             reader, writer = await asyncio.open_connection(sock=await connect([candidate], HANDSHAKE_S))
             try:
-                # Pad the probe with newlines. An unrelated service such as a web server answers only a whole line, and
-                # would otherwise delay the start until the timeout.
+                # Pad the test request with newlines. An unrelated service such as a web server answers only a whole
+                # line, and would otherwise delay the member's start until the timeout.
                 writer.write(TLS_HANDSHAKE.ljust(HEADER.size, b"\n"))
                 _, kind, code = HEADER.unpack(await reader.readexactly(HEADER.size))
             finally:

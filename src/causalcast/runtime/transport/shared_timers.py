@@ -25,7 +25,7 @@ class SharedTimers:
         return timer
 
     def call_due_before(self, loop_time: float) -> None:
-        """Run now the callbacks whose deadline is before `loop_time`, the latest time of the next heartbeats."""
+        """Run now all callbacks that are due before `loop_time`, the latest time of the next round of heartbeats."""
         for callback, (deadline, timer) in list(self._deadlines.items()):
             if deadline < loop_time and not timer.cancelled():
                 timer.cancel()

@@ -18,7 +18,7 @@ from causalcast.runtime.transport.address import is_loopback
 HOSTS: Final = 128
 """The most hosts whose observed IP address is remembered. The oldest are dropped first."""
 TOLD_BYTES: Final = 1024
-"""The most bytes of observed addresses in one hello, whose size is limited. The next hello continues the list."""
+"""The most bytes of observed host addresses in one handshake. The next handshake continues the list."""
 
 
 class Sightings:

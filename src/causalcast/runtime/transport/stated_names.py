@@ -32,7 +32,10 @@ class StatedNames:
         """The host names whose DNS check is in progress, or has already logged a warning."""
 
     def needs_check(self, hello: Hello, address: Address | None) -> bool:
-        """Return whether to `check` that the host name in `hello` resolves. The peer would be dialled at `address`."""
+        """Return whether to `check` that the host name advertised in a peer's `hello` resolves.
+
+        `address` is where the peer would be dialled.
+        """
         host = hello.host
         if address is None or address.host != host or not host or is_ip_address(host):
             return False
@@ -42,7 +45,7 @@ class StatedNames:
         return True
 
     async def check(self, host: str) -> None:
-        """Warn if `host` has no address after `NEW_NAME_S`, and a peer that gives it is still connected."""
+        """Warn if the host name `host` does not resolve after `NEW_NAME_S` while a connected peer advertises it."""
         await asyncio.sleep(NEW_NAME_S)
         if not self._names.table.last_answer(host) and (hello := self._peer_at(host)):
             try:
