@@ -25,7 +25,7 @@ class Retention:
     """The periods of silence after which an origin is forgotten. It may be remembered for up to twice as long.
 
     Its next message then counts as new whatever its number, so no copy of a message may be in flight for longer. Over
-    safe links, the origin becomes dormant first.
+    safe links, the origin's latest number is first kept in a bounded table of silent origins, see `dormant`.
     """
     payload_bytes: int = 32 * 2**20
     """The most payload bytes to keep over safe links. A new link gets them at once, so they must fit its buffer."""

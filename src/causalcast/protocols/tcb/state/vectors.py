@@ -54,7 +54,7 @@ class Vectors:
         self._stable = self.lanes.pack(counts)
 
     def by_column(self, past: int | None = None) -> dict[str, int]:
-        """Unpack the version vector `past`, by default the stable counts, into a dict keyed by dot sequence."""
+        """Unpack the version vector `past`, by default the stable counts, into a dict by the names of its entries."""
         return dict(zip(self.view.columns, self.lanes.unpack(self._stable if past is None else past), strict=True))
 
     def packed(self, counts: Mapping[str, int]) -> int:

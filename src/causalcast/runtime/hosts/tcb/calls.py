@@ -56,7 +56,7 @@ class _CallPart(msgspec.Struct, array_like=True, gc=False):
     early: bool = False
     """Whether the reply to this request may be sent before the journal is synced to disk."""
     patient: bool = False
-    """Whether the callee must keep its reply in case the connection breaks. Without a body, fetches that reply."""
+    """Whether the callee must keep its reply for a reconnect. Such a request without a body fetches a kept reply."""
 
 
 _PART: Final = msgspec.msgpack.Decoder(_CallPart)

@@ -324,7 +324,7 @@ class SplitBrainResolver:
         return now - since >= SPLIT_BRAIN_S
 
     def outnumbers(self, answer: PeerAnswer) -> bool:
-        """Return whether both partitions consist of buses, and this member's is larger than the answering member's."""
+        """Return whether all members are `Bus` clients, and this member's partition outnumbers that of `answer`."""
         own = self.standing()
         other = answer.standing
         return other is not None and bool(own.bus_rank and other.bus_rank) and own.heard > other.heard
