@@ -57,3 +57,26 @@ def test_a_write_that_is_safe_to_repeat_gets_no_error_that_would_end_a_worker():
                 return await client.set("eu:n", 1)
 
         assert cluster.run(write())
+
+
+@pytest.mark.parametrize("waited_s", [4.3, 8])
+def test_a_pop_that_has_blocked_beyond_the_time_limit_goes_on_at_the_next_holder(waited_s):
+    with Cluster(seed=1) as cluster:
+        paris, london, tokyo = (
+            cluster.site(name, "--place", "eu:*=paris,london") for name in ("paris", "london", "tokyo")
+        )
+        cluster.advance(5)
+
+        async def pop():
+            async with (
+                redis.asyncio.Redis(host=tokyo.host, port=tokyo.port, socket_timeout=None) as worker,
+                redis.asyncio.Redis(host=london.host, port=london.port) as producer,
+            ):
+                popping = asyncio.create_task(worker.blpop("eu:jobs", 0))
+                await asyncio.sleep(waited_s)
+                paris.terminate()
+                await asyncio.sleep(3)
+                await producer.rpush("eu:jobs", "job")
+                return await popping
+
+        assert cluster.run(pop()) == (b"eu:jobs", b"job")
