@@ -99,3 +99,17 @@ async def test_a_status_amid_a_burst_counts_each_message(scene):
         while not isinstance(await anext(reader), Delivered):
             pass
         assert reader.status().deliveries == number + 1
+
+
+@pytest.mark.parametrize("journal", [False, True])
+def test_the_lag_of_a_peer_amid_a_burst_counts_each_message(journal):
+    async def main():
+        for sent in range(1, BURST + 1):
+            await writer.broadcast(b"")
+            assert [(link.lag, link.lacks) for link in writer.status().links] == [(sent, sent)]
+
+    with Cluster(1) as cluster:
+        writer = cluster.group("writer", journal=journal)
+        cluster.group("idle", journal=journal)
+        cluster.advance(3)
+        cluster.run(main())

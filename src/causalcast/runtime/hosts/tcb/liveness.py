@@ -42,7 +42,10 @@ class TCBLiveness(DurableLiveness):
     def _raw_link_states(self) -> tuple[LinkState, ...]:
         host = self._host
         sizes = host.protocol.backlog_sizes()
-        return tuple(described(each, host, host.reachability, sizes.get(each.peer, 0)) for each in host.mesh.states())
+        batched = len(host.grants.sends.payloads)
+        return tuple(
+            described(each, host, host.reachability, sizes.get(each.peer, 0), batched) for each in host.mesh.states()
+        )
 
     @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:

@@ -14,16 +14,22 @@ if TYPE_CHECKING:
     from causalcast.runtime.hosts.tcb.core import MemberCore
 
 
-def described(link: LinkState, host: MemberCore, reachability: Reachability, backlog_bytes: int) -> LinkState:
-    """Return the state of `link` with the peer's backlog, lag and obstacle added. This costs O(members)."""
+def described(
+    link: LinkState, host: MemberCore, reachability: Reachability, backlog_bytes: int, batched: int
+) -> LinkState:
+    """Return the state of `link` with the peer's backlog, lag and obstacle added. This costs O(members).
+
+    `batched` is the number of own messages in the open batch, which the protocol has not been given yet.
+    """
     peer = link.peer
+    unsent = batched if host.protocol.listens_to(peer) else 0
     count_writes = host.settings.count_writes
     lacking = {origin: count_writes(origin, *counts) for origin, counts in host.protocol.lacking(peer).items()}
     return replace(
         link,
         backlog_bytes=backlog_bytes,
-        lag=host.protocol.lag(peer),
-        lacks=sum(lacking.values()),
+        lag=host.protocol.lag(peer) + unsent,
+        lacks=sum(lacking.values()) + unsent,
         obstacle=_obstacle(link, host, reachability, [origin for origin, count in lacking.items() if count]),
     )
 
