@@ -163,6 +163,21 @@ def test_a_signal_handler_can_use_the_bus_at_any_line_of_a_burst(call):
     subprocess.run([sys.executable, "-c", INTERRUPTED, call], check=True)
 
 
+def test_a_poll_does_not_overtake_the_outbox():
+    timeouts = 0
+    with SyncBus(Bus("alone", listen="127.0.0.1:0")) as bus, bus.subscribe("t") as messages:
+        for _ in range(20):
+            for number in range(100):
+                bus.publish("t", b"%d" % number)
+            try:
+                messages.receive(timeout=0)
+            except TimeoutError:
+                timeouts += 1
+                messages.receive(timeout=30)
+            assert numbers(messages, 99) == [*range(1, 100)]
+    assert timeouts < 10  # a switch of threads can still cause one
+
+
 def test_a_publication_that_comes_too_late_for_close_raises(monkeypatch):
     put = Outbox.put
     close = Bus.close
