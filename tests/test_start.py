@@ -1,5 +1,6 @@
 """Each entry point imports only what it needs."""
 
+import gzip
 import re
 import subprocess
 import sys
@@ -66,3 +67,16 @@ def test_an_entry_point_loads_a_bounded_number_of_modules(statement, bound):
     packages = [module.partition(".")[0] for module in done.stdout.split()]
     assert 0 < packages.count("causalcast") <= bound
     assert not HEAVY_LIBRARIES.intersection(packages)
+
+
+def test_logs_are_read_by_a_python_that_was_built_without_libzstd(tmp_path):
+    (tmp_path / "log.gz").write_bytes(gzip.compress(b"line\n"))
+    program = """
+import pathlib, sys
+sys.modules["_zstd"] = None
+from causalcast.audit.reading.text import blocks
+from causalcast.trace.importers.text import open_log
+with open_log(pathlib.Path("log.gz")) as log:
+    assert log.read() == b"".join(blocks("log.gz", "gzip")) == b"line\\n"
+"""
+    assert subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=False).returncode == 0

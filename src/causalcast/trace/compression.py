@@ -1,6 +1,7 @@
-"""The compression of a file, told from its first bytes."""
+"""The compression of a file, told from its first bytes, and the reading of zstd."""
 
-from typing import Final
+import sys
+from typing import IO, Final, cast
 
 _MAGIC: Final = {
     b"\x1f\x8b": "gzip",
@@ -15,3 +16,15 @@ _MAGIC: Final = {
 def compression_of(head: bytes) -> str:
     """Return the compression of a file by its first bytes, empty where it has none."""
     return next((name for magic, name in _MAGIC.items() if head.startswith(magic)), "")
+
+
+def open_zstd(file: IO[bytes]) -> IO[bytes]:
+    """Return the decompressed content of a file in the format zstd."""
+    from compression import zstd  # noqa: PLC0415 - a Python that was built without libzstd still reads other files
+
+    return cast("IO[bytes]", zstd.ZstdFile(file))
+
+
+def zstd_errors() -> tuple[type[Exception], ...]:
+    """Return the class of errors for damaged zstd data. None can have been raised unless its module is loaded."""
+    return (zstd.ZstdError,) if (zstd := sys.modules.get("compression.zstd")) else ()

@@ -16,12 +16,11 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
-from compression import zstd
-from typing import IO, Any, Final, NamedTuple, cast, override
+from typing import IO, Any, Final, NamedTuple, override
 
 import pyarrow as pa
 
-from causalcast.trace.compression import compression_of
+from causalcast.trace.compression import compression_of, open_zstd, zstd_errors
 
 MAX_UNPACKED_BYTES: Final = 8 * 2**30
 """The most bytes of all files in one archive."""
@@ -42,7 +41,6 @@ _DAMAGE: Final = (
     zipfile.BadZipFile,
     zlib.error,
     lzma.LZMAError,
-    zstd.ZstdError,
     EOFError,
     RuntimeError,
     ValueError,
@@ -79,7 +77,7 @@ def unpack(archive: IO[bytes]) -> Unpacked:
                     spool.write(block)
                 printable = name.replace("\\", "/").encode(errors="replace").decode()
                 members[posixpath.normpath(f"/{printable}").lstrip("/")] = start, spool.tell() - start
-        except _DAMAGE as error:
+        except (*_DAMAGE, *zstd_errors()) as error:
             first_line = str(error).partition("\n")[0] or "it ends early"
             raise OSError(f"the archive is damaged or encrypted ({first_line})") from error
         spool.flush()
@@ -115,7 +113,7 @@ def decompressed(file: IO[bytes], compression: str) -> IO[bytes]:
     if not compression:
         return file
     if compression == "zstd":
-        return cast("IO[bytes]", zstd.ZstdFile(file))
+        return open_zstd(file)
     return lzma.LZMAFile(file) if compression == "xz" else pa.CompressedInputStream(file, compression)
 
 

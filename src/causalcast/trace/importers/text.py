@@ -7,14 +7,13 @@ import lzma
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator
-from compression import zstd
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
 from causalcast.support.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
 from causalcast.support.extras import require
-from causalcast.trace.compression import compression_of
+from causalcast.trace.compression import compression_of, open_zstd, zstd_errors
 from causalcast.trace.importers.items import ImportUnusable
 
 _BLOCK: Final = 2**20
@@ -22,7 +21,7 @@ _OPENERS: Final[dict[str, Callable[[IO[bytes]], Any]]] = {
     "gzip": gzip.open,
     "bz2": bz2.open,
     "xz": lzma.open,
-    "zstd": zstd.open,
+    "zstd": open_zstd,
 }
 
 
@@ -71,7 +70,7 @@ def _utf8(path: Path, file: IO[bytes], compression: str) -> Iterator[bytes]:
         yield from as_utf8(iter(partial(file.read, _BLOCK), b""), path)
     except UndecodableError as error:
         raise ImportUnusable(path, NOT_UTF8, error.line) from None
-    except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
+    except (OSError, EOFError, zlib.error, lzma.LZMAError, *zstd_errors()) as error:
         raise ImportUnusable(path, f"cannot be read: {error}") from error
 
 
