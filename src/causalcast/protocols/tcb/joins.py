@@ -209,7 +209,9 @@ class Joins:
         self.contact = contact
         self._own_join = state.join
         members.others = {
-            each.name: PeerRecord(each.status, each.by, left_taken=each.left_taken, forgetting=each.forgetting)
+            each.name: PeerRecord(
+                each.status, each.by, left_taken=each.left_taken, forgetting=each.forgetting, absent=each.absent
+            )
             for each in state.members
         }
         members.others[contact] = PeerRecord(open=True)
@@ -400,6 +402,7 @@ class Joins:
             self._ledger.heard(name),
             self._ledger.phantoms.spoken.get(name, 0),
             self._address(name),
+            other.absent,
         )
 
     # ------------------------------------------------------------------ every member

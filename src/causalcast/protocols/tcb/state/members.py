@@ -42,7 +42,7 @@ class PeerRecord(msgspec.Struct, eq=False):
     forgetting: bool = False
     """Whether a proposal to drop all state of this former member (`ForgetDot`) has been delivered."""
     absent: tuple[str, ...] | None = None
-    """The members that this peer could not reach when it left (`LeaveDot.absent`). State transfers omit this field."""
+    """The members that this peer could not reach when it left (`LeaveDot.absent`)."""
 
 
 class OpenEviction(msgspec.Struct, eq=False):

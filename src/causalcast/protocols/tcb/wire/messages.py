@@ -316,6 +316,8 @@ class TransferredMember(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The sequence number of the member's latest acknowledgement (phantom)."""
     address: str = ""
     """The member's network address, as in `JoinDot`."""
+    absent: tuple[str, ...] | None = None
+    """The members that this member could not reach when it left, or `None` if it has not left or they are unknown."""
 
 
 class TransferredEviction(msgspec.Struct, frozen=True, array_like=True, gc=False):
