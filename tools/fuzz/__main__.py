@@ -28,7 +28,7 @@ from fuzz import FOLLOWER, MQTT, RDB, TARGETS
 
 OUT = Path("build/fuzz")
 SOURCE = Path(__file__).parents[2] / "src" / "causalcast"
-NOT_REACHED = ("protocols/locamu", "protocols/tree", "runtime/api", "store/server", "testing", "trace")
+NOT_REACHED = ("protocols/locamu", "protocols/tree", "runtime/api", "store/server", "testing", "trace", "virtual")
 """Packages that the targets import, and that read no input. Instrumenting them would take seconds."""
 
 

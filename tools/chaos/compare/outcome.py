@@ -17,7 +17,9 @@ NO_RESULT: Final = "no result"
 Kind: TypeAlias = Literal["groups", "buses", "web", "programs"]
 
 _SHARED: Final = type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType, types.FrameType
-_SURROUNDINGS: Final = "causalcast.testing", "chaos", "asyncio", "_asyncio", "_contextvars", "logging", "threading"
+_SURROUNDINGS: Final = (
+    "causalcast.testing", "causalcast.virtual", "chaos", "asyncio", "_asyncio", "_contextvars", "logging", "threading",
+)  # fmt: skip
 
 
 class Trial(Struct, frozen=True):

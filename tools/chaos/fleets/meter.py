@@ -70,4 +70,4 @@ def counting_lines(world: World, operation: str) -> Iterator[None]:
 @functools.cache
 def _is_of_product(code: CodeType | str) -> bool:
     folders = Path(code.co_filename).parents if isinstance(code, CodeType) else ()
-    return _PRODUCT in folders and _PRODUCT / "testing" not in folders
+    return _PRODUCT in folders and not any(_PRODUCT / each in folders for each in ("testing", "virtual"))
