@@ -238,7 +238,9 @@ def test_a_threaded_service_has_every_method_of_an_async_one_with_the_same_param
     assert isinstance(blocking, property) == isinstance(awaited, property)
     if not isinstance(blocking, property):
         assert not inspect.iscoroutinefunction(blocking)
-        assert inspect.signature(blocking).parameters == inspect.signature(awaited).parameters
+        # The parameters are compared as text, because each generic method has type variables of its own.
+        one, other = ([*map(str, inspect.signature(each).parameters.values())] for each in (blocking, awaited))
+        assert one == other
 
 
 def test_a_replica_hands_its_writes_over_and_stays_open_until_it_is_closed() -> None:
