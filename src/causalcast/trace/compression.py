@@ -25,6 +25,6 @@ def open_zstd(file: IO[bytes]) -> IO[bytes]:
     return cast("IO[bytes]", zstd.ZstdFile(file))
 
 
-def zstd_errors() -> tuple[type[Exception], ...]:
-    """Return the class of errors for damaged zstd data. None can have been raised unless its module is loaded."""
-    return (zstd.ZstdError,) if (zstd := sys.modules.get("compression.zstd")) else ()
+def with_zstd_error(*errors: type[Exception]) -> tuple[type[Exception], ...]:
+    """Return `errors` and the error for damaged zstd data, which cannot have been raised unless zstd is loaded."""
+    return (*errors, zstd.ZstdError) if (zstd := sys.modules.get("compression.zstd")) else errors

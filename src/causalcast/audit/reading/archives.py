@@ -20,7 +20,7 @@ from typing import IO, Any, Final, NamedTuple, override
 
 import pyarrow as pa
 
-from causalcast.trace.compression import compression_of, open_zstd, zstd_errors
+from causalcast.trace.compression import compression_of, open_zstd, with_zstd_error
 
 MAX_UNPACKED_BYTES: Final = 8 * 2**30
 """The most bytes of all files in one archive."""
@@ -77,7 +77,7 @@ def unpack(archive: IO[bytes]) -> Unpacked:
                     spool.write(block)
                 printable = name.replace("\\", "/").encode(errors="replace").decode()
                 members[posixpath.normpath(f"/{printable}").lstrip("/")] = start, spool.tell() - start
-        except (*_DAMAGE, *zstd_errors()) as error:
+        except with_zstd_error(*_DAMAGE) as error:
             first_line = str(error).partition("\n")[0] or "it ends early"
             raise OSError(f"the archive is damaged or encrypted ({first_line})") from error
         spool.flush()

@@ -13,7 +13,7 @@ from causalcast.audit.reading.archives import decompressed
 from causalcast.audit.reading.storage import named_errors, open_file
 from causalcast.audit.reading.values import FileRefused
 from causalcast.support import decoding
-from causalcast.trace.compression import zstd_errors
+from causalcast.trace.compression import with_zstd_error
 
 BLOCK: Final = 2**20
 """Bytes that are parsed at once. One irregular line sends its block, and no more, to the slow parser."""
@@ -39,7 +39,7 @@ def blocks(path: str, compression: str = "", first: int = 0, last: int = -1, siz
             while first != last and (block := stream.read(size if last < 0 else min(size, last - first))):
                 first += len(block)
                 yield block
-        except (lzma.LZMAError, *zstd_errors()) as error:
+        except with_zstd_error(lzma.LZMAError) as error:
             raise OSError(str(error)) from error
 
 

@@ -13,7 +13,7 @@ from typing import IO, Any, Final
 
 from causalcast.support.decoding import NOT_UTF8, UndecodableError, as_utf8, is_plain
 from causalcast.support.extras import require
-from causalcast.trace.compression import compression_of, open_zstd, zstd_errors
+from causalcast.trace.compression import compression_of, open_zstd, with_zstd_error
 from causalcast.trace.importers.items import ImportUnusable
 
 _BLOCK: Final = 2**20
@@ -70,7 +70,7 @@ def _utf8(path: Path, file: IO[bytes], compression: str) -> Iterator[bytes]:
         yield from as_utf8(iter(partial(file.read, _BLOCK), b""), path)
     except UndecodableError as error:
         raise ImportUnusable(path, NOT_UTF8, error.line) from None
-    except (OSError, EOFError, zlib.error, lzma.LZMAError, *zstd_errors()) as error:
+    except with_zstd_error(OSError, EOFError, zlib.error, lzma.LZMAError) as error:
         raise ImportUnusable(path, f"cannot be read: {error}") from error
 
 
