@@ -103,6 +103,7 @@ def new_player():
         yield player
 
 
+@pytest.mark.sampled(24)
 @pytest.mark.parametrize("run", COMPARED)
 def test_a_plan_goes_no_worse_than_on_the_last_release(old_player, new_player, run):
     verdict = comparing.compare(trial_of(run), old_player, new_player)

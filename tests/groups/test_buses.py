@@ -90,6 +90,7 @@ def test_each_planted_fault_is_found_as_what_it_is():
     assert found.keys() == BUS_FAULTS.keys()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("stack", bus_deploys.STACKS)
 def test_costs_stay_level_while_every_process_is_killed_and_replaced(stack, caplog):

@@ -15,6 +15,7 @@ def play(stack, day, environment=None):
     return subprocess.run(line, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.sampled(16)
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("stack", "day"), CASES)
 def test_a_fleet_lives_through_an_ordinary_day(stack, day):

@@ -37,11 +37,13 @@ def test_the_runs_are_the_kept_plans_and_ten_drawn_ones_of_each_system():
     assert Counter(runs[name].system for name in runs.keys() - kept) == dict.fromkeys(SYSTEMS, 10)
 
 
+@pytest.mark.thorough
 def test_the_digests_of_every_system_are_repeatable(recorded):
     result = command(ONE_OF_EACH_SYSTEM, "--against", recorded)
     assert (result.returncode, result.stdout.count(": same (")) == (0, 10), result.stdout + result.stderr
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("file", "right", "wrong", "verdict"),
     [

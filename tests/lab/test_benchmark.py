@@ -117,6 +117,7 @@ def test_a_protocol_that_keeps_every_message_pays_for_it_in_memory():
     assert memory_of("tcb-dynamic", 4) < 1.5 * memory_of("tcb-dynamic", 1)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"])
 def test_no_system_keeps_more_than_five_minutes_of_messages(stack):
     assert memory_of(stack, 16) < 1.5 * 5 * 30 * 1000  # 30 payloads of 1 kB a minute, and their records

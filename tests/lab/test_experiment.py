@@ -115,6 +115,7 @@ def test_a_key_follows_what_decides_a_run_and_nothing_else(tmp_path: Path) -> No
         assert not before & {run.key for run in runs(load(write_tiny(tmp_path, change)), "f")}
 
 
+@pytest.mark.sampled(25)
 @pytest.mark.parametrize("name", names())
 def test_an_experiment_of_causalcast_can_be_run(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(SUPPLIED)

@@ -7,6 +7,7 @@ from causalcast.lab.experiment import load
 from harness.prediction import compare
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", load("five-systems").grid["stack"])
 def test_latency_and_copies_agree_within_a_quarter(stack):
     # The two sides draw different overlays, so these need several seeds. Spray's density varies twofold between them.

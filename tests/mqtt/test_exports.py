@@ -28,6 +28,7 @@ async def change(node, **settings):
     await asyncio.sleep(10)
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("event", ["none", "it is killed before it sends", "0.8.0 has stored them"])
 @pytest.mark.parametrize(("old", "new"), [(HERE, UP), (HERE, ALL), (UP, ALL), (UP, HERE), (UP, UP)])
 def test_values_go_as_far_as_a_changed_filter_says(tmp_path, monkeypatch, old, new, event):

@@ -49,6 +49,7 @@ def test_after_a_cut_only_old_fleeting_messages_are_dropped_and_only_on_request(
     simulate(scene, tmp_path, TREE, settings=settings)
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("step_s", [-7200, -65, 65, 7200])
 @pytest.mark.parametrize("when", ["always", "while it runs", "at a restart"])
 @pytest.mark.parametrize("whose", ["hq.hub", "hq.hub.a"])
@@ -98,6 +99,7 @@ def test_old_messages_are_dropped_whatever_happens_during_the_cut(tmp_path, even
     simulate(scene, tmp_path, TREE, settings=LIMITED)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("step_s", [-3600, 0, 3600])
 @pytest.mark.parametrize("event", ["the hub dies", "the hub restarts"])
 def test_no_time_of_day_lets_an_old_message_pass_after_a_power_cut(tmp_path, caplog, event, step_s):

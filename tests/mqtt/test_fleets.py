@@ -72,6 +72,7 @@ def test_at_each_limit_the_session_ends_that_has_been_absent_longest(tmp_path, l
     assert "ends the session of 'b'" in caplog.text
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("consumers_are_absent", [True, False])
 @pytest.mark.parametrize("firmware_bytes", [0, 60_000])
 def test_at_the_limit_of_bytes_a_session_ends_whose_end_frees_bytes(

@@ -37,6 +37,7 @@ def has_secret(monkeypatch):
     )
 
 
+@pytest.mark.sampled(6)
 @TREES
 @pytest.mark.parametrize("above", [b"", "homes/ø@".encode()])
 @pytest.mark.parametrize("event", ["none", "the hub is killed", "the hub is replaced", "Rome is replaced"])
@@ -82,6 +83,7 @@ def test_other_messages_reach_neither_line_nor_disk_and_none_is_lost(tmp_path, h
     simulate(scene, tmp_path, names, settings=prefixes(names, above))
 
 
+@pytest.mark.sampled(2)
 @TREES
 @pytest.mark.parametrize("flooded", [b"oslo/", b"rome/"])
 def test_a_home_that_is_off_gets_a_gap_only_through_its_own_messages(tmp_path, limits, names, flooded):
@@ -158,6 +160,7 @@ def test_a_home_without_a_way_up_loses_no_reading_although_it_hears_a_neighbour(
     simulate(scene, tmp_path, names, settings=settings)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("prefix", [b"rome/", b"rome/shed/", b"oslo/", b""])
 def test_a_site_relays_what_the_nodes_below_it_need_and_no_more(tmp_path, has_secret, prefix):
     names = (*BELOW_A_HUB, "hq.hub.rome.shed", "hq.hub.rome.shed.door")

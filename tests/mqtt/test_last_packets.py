@@ -17,6 +17,7 @@ from tests.runtime.certificates import Files
 HELLO = connect("sensor", clean=True, will=(b"t", b"will"), **login("ann"))
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("obstacle", ["room", "hash", "failed write", "reconnection"])
 @pytest.mark.parametrize("scheme", ["mqtts", "mqtt", "ws", "wss"])
 def test_the_last_packets_count_and_withdraw_the_will(tmp_path, scheme, obstacle):

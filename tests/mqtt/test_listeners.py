@@ -24,6 +24,7 @@ OUT = None
 HASHES = password_line("ann")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("passwords", "method", "users"),
     [

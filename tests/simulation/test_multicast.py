@@ -113,6 +113,7 @@ WITHOUT = {
 }  # fmt: skip
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "rule",
     [pytest.param(rule, marks=pytest.mark.thorough if each[3] in LARGE else ()) for rule, each in WITHOUT.items()],

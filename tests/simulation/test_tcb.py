@@ -71,7 +71,7 @@ CASES = {
 """All over links that keep order, with applications that take at once what there is: a larger case takes minutes."""
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", CASES)
 def test_every_schedule_of_three(name: str) -> None:
     settings = {"broadcasts": 0, "fifo": True, "prompt": Promptness.ALL, "sizes": own_tables, **CASES[name]}

@@ -29,6 +29,7 @@ def check(outcome):
     assert outcome["counts"].get(ALSO_JUDGED.get(outcome["drills"], "drills judged"), 0) > 0
 
 
+@pytest.mark.sampled(18)
 @pytest.mark.parametrize("name", BY_NAME)
 def test_drill(outcome_of, name):
     check(outcome_of(plan_of(name)))

@@ -97,7 +97,7 @@ def test_the_table_has_every_case():
     assert [row[0] for row in ROWS] == list(CASES)
 
 
-@pytest.mark.sampled(12)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("column", [1, 2, 3], ids=["one site", "several sites", "exact"])
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[0])
 def test_a_kind_of_home_does_what_the_table_says(row, column):

@@ -40,6 +40,7 @@ SEEDS: dict[Callable[[Path], Iterator[Item]], bytes] = {
 PARTS = [b'"', b"{", b"}", b"\n", b"-1", b"\\ud800"]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("importer", SEEDS, ids=lambda importer: importer.__name__)
 def test_any_bytes_are_events_rejections_or_a_named_error(importer: Callable[[Path], Iterator[Item]]) -> None:
     @settings(max_examples=examples(gate=40, full=120), deadline=None)

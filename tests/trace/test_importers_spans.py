@@ -21,6 +21,7 @@ def otlp(calls: list) -> dict:
     return {"resourceSpans": [part(*call) for call in calls]}
 
 
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(
     ("calls", "counts"),

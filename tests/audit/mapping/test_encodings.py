@@ -37,6 +37,7 @@ def audit(folder, form, ids, encoding, word="billed"):
     return run_audit(folder / "logs", mapping=folder / "mapping.toml", engine="local")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("form", FORMS)
 def test_latin_1_outside_the_mapped_fields_does_not_matter(form, tmp_path):
     result = audit(tmp_path, form, ["a1", "a2", "a3"], "latin-1")

@@ -55,7 +55,7 @@ def expected(tmp_path_factory) -> dict[str, tuple]:
     return found
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("application", "envelope"), PAIRS if examples(gate=0, full=1) else ONE_FOR_EACH)
 def test_an_envelope_changes_no_finding(tmp_path, expected, application: str, envelope: str) -> None:
     log, mapping, _ = APPLICATIONS[application]

@@ -136,6 +136,7 @@ def test_topics_that_a_sentence_names_may_have_the_same_ids(tmp_path) -> None:
     assert [(each.topic, each.message) for each in result.lost] == [("quotes", "0/20")]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("life", "doubt"),
     [
@@ -171,7 +172,7 @@ NAMES = [" ".join(words) for words in itertools.permutations(("RED", "MUG", "OLD
 ERRANDS = {7: "go to work", 20: "go to bed"}
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("sent", "handled"),
     [
@@ -201,7 +202,7 @@ def weather(n: int) -> dict:
     return {"heat": 20.5 + n % 7, "damp": 40.25 + n // 7}
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("sent", "handled"),
     [
@@ -276,6 +277,7 @@ def with_free_text_before_the_id(n: int) -> list[tuple[str, str]]:
     return [("orders", f"{' '.join(words)} published as t{n}"), ("notices", f"Got {', '.join(words)}! Order t{n}")]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("life", [with_many_steps, with_earlier_traffic, with_replies, with_free_text_before_the_id])
 def test_among_a_busy_services_lines_the_two_that_send_and_get_a_message_are_proposed(tmp_path, life) -> None:
     folder = logs(tmp_path, lambda n: life(n)[:1] if n == 20 else life(n))
@@ -311,6 +313,7 @@ def with_a_payload_of_several_lines(n: int) -> list[str]:
     return [f"Sent {{\n  ref: 'r{n}',\n  size: 1\n}}", f"Got {json.dumps({'ref': f'r{n}'})}"]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "life", [with_threads, with_only_names, with_a_mail, without_a_verb_for_sending, with_a_payload_of_several_lines]
 )
@@ -554,6 +557,7 @@ def test_a_consumer_whose_topics_share_their_ids_is_found_among_its_clients_line
     assert guess.doubts
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("has_times", [True, False])
 @pytest.mark.parametrize(("below", "process"), [("", "{$folder}/{$file}"), ("logs", "{$parent}/{$file}")])
 def test_logs_of_one_name_in_two_folders_are_of_two_processes(tmp_path, below: str, process: str, has_times) -> None:
@@ -612,6 +616,7 @@ def test_the_names_of_the_logs_outweigh_a_wrong_zone(tmp_path) -> None:
     assert "wrapped" in guessed(logs(tmp_path, life))[1]["patterns"]["published"]
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     ("life", "doubt"),
     [
@@ -653,7 +658,7 @@ def test_without_evidence_a_guess_neither_passes_nor_fails(tmp_path, life, doubt
     assert json.loads((tmp_path / "out" / "audit.json").read_text())["guess"]["mapping"] == result.guess.mapping
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "line",
     [
@@ -674,6 +679,7 @@ def test_the_messages_of_a_publishers_other_queue_are_not_called_lost(tmp_path, 
     assert result.verdict == "inconclusive"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("late", "lost", "verdict"),
     [

@@ -74,7 +74,7 @@ LAST_MOMENT = [step for n in range(60, 100) for step in job(600 + n / 100, gener
 MUCH_LATER = [(1000, "idle", "", "")]
 
 
-@pytest.mark.sampled(8)
+@pytest.mark.sampled(3)
 @PRESETS
 @pytest.mark.parametrize(
     ("steps", "grace"),
@@ -93,6 +93,7 @@ def test_a_worker_that_has_stopped_finishing_does_not_pass(tmp_path, preset, ste
     assert "worker.log goes on" in result.doubts[0]
 
 
+@pytest.mark.sampled(2)
 @PRESETS
 def test_the_end_is_that_of_all_logs_and_a_pass_says_how_many_tasks_were_open(tmp_path, preset):
     def audit_beside(name, steps):
@@ -124,7 +125,7 @@ def test_nor_does_it_pass_with_a_publisher(tmp_path, preset):
     assert audit(tmp_path, preset, steps, published).verdict == "inconclusive"
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @PRESETS
 @pytest.mark.parametrize(
     ("steps", "grace"),
@@ -151,7 +152,7 @@ def test_tasks_that_wait_for_their_eta_at_the_end_pass(tmp_path, start, name):
     assert audit(tmp_path, "celery", HEALTHY + waiting).verdict == "pass"
 
 
-@pytest.mark.sampled(8)
+@pytest.mark.sampled(3)
 @PRESETS
 @pytest.mark.parametrize("form", ["shop::bill-{}", "shop.org||{}", "Sales Invoice (é) [{}]", "it's/{}@a"])
 def test_a_lost_job_shows_whatever_its_id(tmp_path, preset, form):
@@ -181,6 +182,7 @@ def nightly(id_, lost=None):
     return [step for n in range(4) for step in job(100 * n + 5, id_, None if n == lost else 1)]
 
 
+@pytest.mark.sampled(2)
 @PRESETS
 def test_an_id_that_starts_again_after_its_end_is_a_new_run(tmp_path, preset):
     whole = audit(tmp_path, preset, HEALTHY + nightly("shop::nightly"))
@@ -190,6 +192,7 @@ def test_an_id_that_starts_again_after_its_end_is_a_new_run(tmp_path, preset):
     assert [each.message for each in last_lost.lost] == ["shop::nightly (run 4)"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("preset", "counts"), [("celery", {"duplicate": 1}), ("sidekiq", {"duplicate": 1}), ("rq", {})]
 )
@@ -197,6 +200,7 @@ def test_a_generated_id_that_runs_again_is_a_duplicate_where_brokers_deliver_aga
     assert audit(tmp_path, preset, HEALTHY + nightly(generated(1000))).counts == counts
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("starts", "counts"),
     [
@@ -213,6 +217,7 @@ def test_a_generated_id_of_rq_is_a_duplicate_unless_it_recurs_like_a_schedule(tm
     assert audit(tmp_path, "rq", HEALTHY + steps).counts == counts
 
 
+@pytest.mark.sampled(2)
 @PRESETS
 def test_every_verdict_counts_the_ids_that_ran_again(tmp_path, preset):
     unfinished_again = job(305, generated(1001)) + job(325, generated(1001), None)
@@ -224,11 +229,13 @@ def test_every_verdict_counts_the_ids_that_ran_again(tmp_path, preset):
     assert audit(tmp_path, preset, HEALTHY).queue.ran_again == 0
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("preset", ["celery", "rq", "sidekiq"])
 def test_a_named_job_that_is_begun_twice_before_its_end_is_a_duplicate(tmp_path, preset):
     assert "duplicate" in audit(tmp_path, preset, HEALTHY + job(303, "bill", 3) + job(304, "bill", 3)).counts
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("seconds", "counts"),
     [
@@ -245,6 +252,7 @@ def test_the_publishings_of_an_id_go_with_its_runs(tmp_path, seconds, counts):
     assert audit(tmp_path, "rq", HEALTHY + nightly("nightly"), published).counts == counts
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("steps", "verdict"),
     [
@@ -261,6 +269,7 @@ def test_a_flaw_of_the_log_begins_no_run(tmp_path, steps, verdict):
     assert run_audit(write_files(tmp_path, {"w.log": "\n".join([*lines, ""])}), mapping="rq").verdict == verdict
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("lines_in_a_step", [9, 1000])
 @pytest.mark.parametrize("lost", [None, 3])
 def test_the_monitor_tells_runs_apart_too(lines_in_a_step, lost):

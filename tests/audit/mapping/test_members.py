@@ -48,6 +48,7 @@ def by_a_field(folder, logs):
     return write(folder, {"all": ["a banner", *lines]}), mapping
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("form", [in_files, in_folders, in_an_envelope, by_a_pattern, by_a_field])
 def test_a_process_without_events_allows_no_pass_unless_it_crashed_or_is_no_member(tmp_path, form) -> None:
     folder, mapping = form(tmp_path, HEALTHY | {"lon": ["ERROR Connection refused"]})

@@ -37,7 +37,7 @@ def in_pieces(limits) -> None:
     limits(mapped, FEW_EVENTS=0, ROWS_PER_PARTITION=50, BYTES_PER_PARTITION=8000)
 
 
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_every_shape_merged_or_not_gives_the_findings_of_the_trace(tmp_path: Path, shape: str) -> None:
     rows, records, _ = run(list(SHAPES).index(shape))

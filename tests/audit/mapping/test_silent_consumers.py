@@ -47,6 +47,7 @@ def audited(folder, form, got, *, has_banner=True, **promise):
     return run_audit(folder, mapping=mapping | {"options": options} | ({"promise": promise} if promise else {}))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("form", FORMS)
 @given(st.permutations(ALL), st.integers(0, len(ALL) - 1), st.sets(st.sampled_from(ALL)), st.booleans())
 @example(ALL, 1, set(), True)
@@ -63,6 +64,7 @@ def test_removing_deliveries_from_logs_with_a_loss_never_gives_a_pass(
             assert not any(got.values())
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("has_banner", [True, False])
 @pytest.mark.parametrize("form", FORMS)
 def test_whole_logs_pass_also_with_idle_pods_of_a_queue(tmp_path, form, has_banner):
@@ -70,6 +72,7 @@ def test_whole_logs_pass_also_with_idle_pods_of_a_queue(tmp_path, form, has_bann
     assert audited(tmp_path, form, {"billing-1": ALL, "mail-1": ALL} | idle, has_banner=has_banner).verdict == "pass"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("form", QUEUES)
 def test_an_idle_publisher_is_no_group(tmp_path, form):
     assert audited(tmp_path, form, {"api-2": [], "mail-1": ALL}).verdict == "pass"
@@ -80,6 +83,7 @@ def test_a_log_of_which_the_mapping_makes_no_group_is_only_named(tmp_path):
     assert (result.verdict, result.queue.silent_logs) == ("pass", ("rabbitmq-1",))
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("text", ["", "2026-03-02 09:00:00 ERROR Connection refused\n"])
 @pytest.mark.parametrize("name", ["orders-s3.log", "orders-2.log", "mail-b.log", "mail2.log"])
 def test_a_group_of_the_mapping_counts_whatever_its_name(tmp_path, name, text):
@@ -94,6 +98,7 @@ def test_a_group_of_the_mapping_counts_whatever_its_name(tmp_path, name, text):
     assert name.removesuffix(".log") in result.doubts[0]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("ending", [".log", ""])
 @pytest.mark.parametrize("group", ["$file", "$service", "$folder"])
 def test_a_stray_file_changes_no_verdict_and_a_dead_log_counts_also_without_an_ending(tmp_path, ending, group):
@@ -133,6 +138,7 @@ def write_orders(folder, readers, *, names_topics, dead=()):
     return folder
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("names_topics", [None, "both", "publisher"])
 def test_a_saved_proposal_notices_a_dead_group(tmp_path, names_topics):
     readers = {"billing": {"orders", "refunds"}, "mail": {"orders"}}
@@ -167,6 +173,7 @@ def test_a_proposal_lists_a_group_beyond_its_sample_or_says_that_it_cannot(tmp_p
     assert promise() == (None, True)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("promise", "verdict"),
     [({}, "inconclusive"), ({"groups": ["billing"]}, "pass"), ({"groups": ["billing", "mail"]}, "fail")],
@@ -203,6 +210,7 @@ def test_a_guess_passes_beside_logs_without_events_and_names_them_in_its_verdict
     assert [line.rpartition(". ")[2] for line in verdicts] == ["Logs without events: error, rabbitmq."] * 2
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("consumers", [["billing"], ["billing", "archive"]])
 @pytest.mark.parametrize(
     ("silent", "verdict"),

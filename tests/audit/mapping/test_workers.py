@@ -15,6 +15,7 @@ def audit(folder, preset: str, change=str, **tables):
     return run_audit(write_files(folder, logs), mapping={"preset": preset, **tables})
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("preset", ["celery", "rq", "dramatiq", "sidekiq"])
 @pytest.mark.parametrize("space", [" ", "\N{NO-BREAK SPACE}"])
 def test_of_all_that_jobs_do_only_the_kill_is_a_finding(tmp_path, preset: str, space: str) -> None:
@@ -36,6 +37,7 @@ READY = "w@shop ready."
 CHILD_KILLED = "Task handler raised error: WorkerLostError('Worker exited prematurely: signal 9 (SIGKILL) Job: 7.')"
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     ("first", "name", "later", "grace", "verdict"),
     [

@@ -26,6 +26,7 @@ def said_of(folder, finished, lost):
     return [*result.doubts, *result.notes]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("finished", BACKLOGS.values(), ids=BACKLOGS)
 def test_a_loss_behind_a_backlog_names_the_grace_that_finds_it(tmp_path, finished) -> None:
     assert any("behind a backlog" in each and "--grace 0" in each for each in said_of(tmp_path, finished, 310))

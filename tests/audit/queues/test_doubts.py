@@ -25,6 +25,7 @@ def orders(number: int = 300, *, lost=(), slow: dict | None = None, clock: float
     return sorted(story(*lines), key=lambda each: each["time"])
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     ("logs", "mapped", "cause"),
     [
@@ -175,6 +176,7 @@ def test_pods_that_share_a_name_get_no_pass_and_a_restarted_one_does(tmp_path: P
     assert verdict == "pass" or "begins m10 again during its own attempt" in result.doubts[0]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("process", ["$file", "$folder", "$parent"])
 def test_pods_in_one_file_get_no_pass_whichever_part_of_its_path_names_them(tmp_path: Path, process: str) -> None:
     steps = [
@@ -237,7 +239,7 @@ def unrelated_rows(run: queue_runs.PlantedRun, chance: random.Random) -> list[di
     return [*rows, {"process": "billing-0", "event": "heartbeat", "time": last + 10**9}]
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("repetition", range(examples(gate=1, full=20)))
 @pytest.mark.parametrize("fault", [None, *queue_runs.FAULTS])
 def test_a_simulated_run_passes_only_if_healthy_and_neither_its_files_nor_unrelated_lines_change_that(

@@ -42,6 +42,7 @@ def test_the_example_is_told_with_the_last_words_of_its_pod(tmp_path: Path) -> N
     }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("pod_of", "told", "pod"),
     [

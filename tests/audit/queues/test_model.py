@@ -48,6 +48,7 @@ def monitored(logs: list[dict], mapped: dict, behind: str = "") -> list[tuple]:
     return [(case["kind"], case["group"], case["message"]) for case in monitor.cases]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("logs_publishing", "terse", "grace"), [(True, False, None), (False, True, None), (False, False, 5)]
 )
@@ -130,6 +131,7 @@ def attempts(*spans: str) -> list[dict]:
     return sorted(story(*lines), key=lambda each: each["time"])
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("second", "sure", "undecided"),
     [
@@ -166,6 +168,7 @@ def test_the_order_of_a_whole_topic_spans_keys_and_partitions() -> None:
     assert finding.detail == "billing handled m1 on orders after m2, which follows it in the topic"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("logs", "mapped", "cause"),
     [
@@ -204,6 +207,7 @@ def test_a_mistake_in_the_promise_is_named(mapped: dict, refusal: str) -> None:
         run_audit(story("0 billing-a acknowledged m"), mapping=mapped)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("side_groups", examples(gate=[True], full=[False, True]))
 @pytest.mark.parametrize(
     ("ending", "lost", "dead"),

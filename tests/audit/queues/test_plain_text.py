@@ -22,7 +22,7 @@ def offered(logs: Path, tmp_path: Path) -> Path:
     return write(tmp_path / "offered.toml", refusal.value.offer)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("log", "handled", "redelivered", "dead_lettered", "not_judged"),
     [

@@ -28,6 +28,7 @@ def found(result: AuditResult) -> list[tuple[str, str | None]]:
     return [(finding.kind, finding.message) for finding in result.findings]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("delivery", "expected"),
     [
@@ -91,6 +92,7 @@ def test_a_line_without_topic_and_group_belongs_to_the_receipt_before_it() -> No
     assert "1 message of no known group, on 1 topic, such as unread" in result.not_judged["no-consumer"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("groups", [None, ["billing"], {"orders": ["billing"], "orders-retry": ["billing"]}])
 def test_a_message_that_never_arrives_is_lost_though_only_consumers_name_topics(groups) -> None:
     logs = story(
@@ -125,6 +127,7 @@ def test_the_edges_are_counted_and_only_a_grace_finds_a_group_that_stopped(grace
     assert result.queue.groups[0].not_judged == sum(edges.values())
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("then", "lost"),
     [

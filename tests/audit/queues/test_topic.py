@@ -75,6 +75,7 @@ def test_what_a_parallel_consumer_has_under_way_at_the_end_is_not_lost(audit, co
     assert (result.verdict, result.queue.groups[0].not_judged) == ("pass", 1)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("fake", "doubt"),
     [

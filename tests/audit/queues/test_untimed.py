@@ -21,6 +21,7 @@ def without(numbers, *missing: int) -> list[int]:
     return [n for n in numbers if n not in missing]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("done_at", examples(gate=[""], full=["", "2026-03-02 08:00:00"]))
 @pytest.mark.parametrize(
     ("consumers", "lost", "undecided"),

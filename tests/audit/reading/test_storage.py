@@ -63,6 +63,7 @@ def test_file_uris(tmp_path: Path) -> None:
     check_storage(fs.LocalFileSystem(), str(tmp_path), tmp_path.as_uri())
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("uri", ["s3://bucket", "s3a://bucket", "gs://bucket", "hdfs://namenode:8020"])
 def test_every_scheme_on_a_mock(uri: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if uri.startswith("hdfs"):  # its paths are absolute, and have no bucket

@@ -50,7 +50,7 @@ def test_columns_of_parquets_type_json(tmp_path: Path) -> None:
         assert outcome(tmp_path / "trace.parquet") == outcome(rows), tags
 
 
-@pytest.mark.sampled(5)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", TEXTS)
 @settings(max_examples=examples(gate=1, full=2), deadline=None, phases=UNSHRUNK)
 @given(seed=SEEDS, names=st.sampled_from(list(NAMES)))

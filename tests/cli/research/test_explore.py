@@ -113,6 +113,7 @@ def test_a_schedule_that_breaks_nothing_is_status_0(tmp_path: Path) -> None:
     assert "Nothing of" in done.stdout
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "name",
     [

@@ -111,6 +111,7 @@ def test_a_check_says_what_it_leaves_open(tmp_path: Path) -> None:
     assert (result["verdict"], result["left_open"], result["schedule"]) == ("pass", ["P2"], None)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("options", "words"),
     [

@@ -147,6 +147,7 @@ def test_a_redis_conf_that_cannot_be_used_is_one_line(started, text, said):
     assert "hunter2" not in line
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     "line",
     [

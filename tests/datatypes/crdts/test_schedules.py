@@ -24,6 +24,7 @@ def small_bounds(limits) -> None:
     limits(SETTLED_AT_ONCE=2, MAX_ROW_BYTES=64, CHECKPOINT_DISTANCES=(8, 2, 1), FANOUT=4, NEARBY=2, PAGE=8)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.soak
 @pytest.mark.timeout(0 if SCHEDULES > 1000 else 300)
 @pytest.mark.parametrize("kind", WRITES)
@@ -74,7 +75,7 @@ def histories(length: int) -> list[tuple[tuple[int, int], ...]]:
     return found
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.soak
 @pytest.mark.timeout(0 if OPERATIONS > 3 else 300)
 @pytest.mark.parametrize("kind", WRITES)

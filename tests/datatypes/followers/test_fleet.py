@@ -28,6 +28,7 @@ def test_a_small_fleet_has_no_fault(seed):
     assert "confirmed" in checker.outcomes.values()
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("control", followers.CONTROLS)
 def test_the_checker_notices_a_rule_that_is_switched_off(control):
     tail = 5 if control == "never-back" else 10_000

@@ -213,6 +213,7 @@ def test_a_write_whose_answer_is_lost_says_so_and_is_not_repeated(cluster):
     assert web["count"] == 1
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("ahead_s", [0, 2, 3600, -3600])
 def test_a_failed_write_is_not_made_after_a_later_one(cluster, limits, ahead_s):
     limits(SILENCE_S=60)  # a member that is paused drops no follower

@@ -37,6 +37,7 @@ def test_a_wrong_clock_is_measured_logged_and_outvoted(cluster, caplog, ahead_s)
     assert "the clock of lima agrees" in caplog.text
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("situation", ["among two", "cut off", "stepped while cut off", "restarted while cut off"])
 def test_a_clock_that_is_ahead_removes_no_entry(cluster, situation):
     paris = cluster.replica("paris")

@@ -68,6 +68,7 @@ def in_a_batch(replica):
         del replica["old"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "write",
     [lambda replica: replica.counter("n").increment(), lambda replica: replica.discard("old"), in_a_batch],

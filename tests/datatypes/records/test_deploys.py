@@ -40,6 +40,7 @@ def both_versions(cluster, kind, old, new):
     return classes, [cluster.replica(name).records("orders", each) for name, each in zip(names, classes, strict=True)]
 
 
+@pytest.mark.sampled(6)
 @each_kind
 @pytest.mark.parametrize("place", PLACES)
 def test_an_older_class_keeps_unknown_fields_at_any_depth(cluster, kind, place):

@@ -325,6 +325,7 @@ def full_task(name, votes):
 EMPTY_TASK = TASKS["pydantic"](title="empty", tags=set(), notes="")
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("winner", [full_task("winner", 5), EMPTY_TASK])
 @pytest.mark.parametrize("writes", ["assignment first", "default first", "default last", "two defaults"])
 @pytest.mark.parametrize("form", ["replica", "follower"])

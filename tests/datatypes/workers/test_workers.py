@@ -333,7 +333,7 @@ def test_an_evicted_worker_applies_its_writes_to_held_names_again(cluster, start
     assert (b.lost, c.value) == ([], {})
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("before", "after"), [([], ["eu"]), (["eu"], []), (["eu"], ["eu", "us"])])
 @pytest.mark.parametrize("first_slot", ["old", "new"])
 def test_a_deploy_with_fewer_workers_and_other_names_loses_nothing(cluster, start, before, after, first_slot) -> None:
@@ -461,6 +461,7 @@ def test_scaling_warns_of_nothing_and_a_lost_folder_once_at_each_machine(cluster
     assert len(evictions) <= 4
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("shows_its_id", [True, False], ids=["this release", "an earlier release"])
 @pytest.mark.parametrize("has_run_before", [False, True])
 def test_a_worker_does_not_join_another_application_on_its_port(cluster, tmp_path, shows_its_id, has_run_before):

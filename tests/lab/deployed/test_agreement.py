@@ -63,6 +63,7 @@ def disagreement(folder, stack, kind, seconds):
     return None if ratios[0] < 1.5 and ratios[1] < 2.5 and ratios[2] < 1.02 else (simulated, hosted)
 
 
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize("stack", FIVE)
 @pytest.mark.parametrize(
     ("kind", "seconds"),
@@ -73,6 +74,7 @@ def test_the_simulator_agrees_with_the_hosts(tmp_path, stack, kind, seconds):
     assert disagreement(tmp_path, stack, kind, seconds) is None
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("stack", "kind", "seconds"),
     [("tcb-dynamic", "partition", 100), ("tcb-dynamic", "pause", 100), ("pc", "pause", 400), ("vcube-ps", "cut", 100)],
@@ -136,6 +138,7 @@ def traffic(run, measuring):
     return metrics, sent, received
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", FIVE)
 def test_the_hosts_count_the_copies_and_bytes_of_bursts_on_their_fast_paths(tmp_path, monkeypatch, stack):
     (run,) = runs_of(tmp_path, BURSTS.replace("STACK", stack), engine="hosts")

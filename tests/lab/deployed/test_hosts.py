@@ -56,6 +56,7 @@ def on_hosts(folder, text, seed=1):
     return measured(*runs_of(folder, text, seeds=[seed], engine="hosts"), hosts.measure)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", FIVE)
 def test_a_seed_repeats_a_run_whatever_is_measured(tmp_path, stack):
     text = SCENE.replace("STACK", stack)
@@ -72,6 +73,7 @@ def test_a_seed_repeats_a_run_in_another_interpreter(tmp_path):
     assert len(set(one.split())) == len(FIVE)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", FIVE)
 def test_regions_partitions_pauses_and_crashes_take_effect(tmp_path, stack):
     (run,) = runs_of(tmp_path, SCENE.replace("STACK", stack), engine="hosts")
@@ -132,6 +134,7 @@ latency = {{}}
 """
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("measuring", [task.measure, hosts.measure])
 @pytest.mark.parametrize("uplink", ["", "bits_per_second = 100_000_000\n"])
 def test_all_senders_share_a_line(tmp_path, measuring, uplink):

@@ -77,6 +77,7 @@ def test_the_examples_messages_are_those_of_its_script(tmp_path, monkeypatch):
 
 
 @pytest.mark.usefixtures("spark")
+@pytest.mark.thorough
 def test_the_example_draws_and_exports_the_timeline_of_all_five(tmp_path):
     file = str(EXAMPLE / "chat.toml")
     done = invoke("lab", "run", file, "--hosts", "--quick", "--seeds", "1", "--json", "--out", str(tmp_path))

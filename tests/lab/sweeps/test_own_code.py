@@ -109,6 +109,7 @@ def test_a_worker_needs_none_of_the_files_and_keeps_no_old_code(folder: Path) ->
         assert measured["calls"] >= 180
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("place", ["loose", "site-packages"])
 @pytest.mark.parametrize("executor_has", ["the new files", "the old files", "an old copy ahead on its path", "nothing"])
 def test_a_run_has_the_code_of_its_key_whatever_the_executor_has(folder, place, executor_has):

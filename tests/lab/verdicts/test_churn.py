@@ -144,6 +144,7 @@ def run_with_sessions(stack, workload, seed):
     return grid.LabRun("", {}, seed, spec, {}, (), {}, {}, ())
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", ["vcube-ps", "srpt-s"])
 @pytest.mark.parametrize(
     "workload",

@@ -81,6 +81,7 @@ class Split(Fleet):
             self.compare(one, other)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("replaced_sides", [1, 2])
 @pytest.mark.parametrize("has_pages", [False, True])
 def test_both_sides_merge_after_any_chain_of_replacements(has_pages, replaced_sides, limits):

@@ -175,6 +175,7 @@ UNREFUSED = {"tags": (AssertionError, causalcast.CausalcastError), "stability": 
 """These are no calls. Without them a comparison fails, or no event comes."""
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("name", DEPLOYABLE)
 def test_each_capability_works_or_is_refused_with_advice_that_holds(name, tmp_path):
     has = stack(name).capabilities
@@ -201,6 +202,7 @@ def test_each_capability_works_or_is_refused_with_advice_that_holds(name, tmp_pa
             assert (how in text) == (substitute in has), text
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("name", DEPLOYABLE)
 def test_a_cluster_runs_restarts_and_settles_each_stack(name):
     has = stack(name).capabilities

@@ -33,6 +33,7 @@ async def assert_one_group(groups):
                 assert (await asyncio.wait_for(next_message(reader), 30)).payload == sender.name.encode()
 
 
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize("stack", FIVE)
 @pytest.mark.parametrize("delays", [(0, 0, 0), *itertools.permutations((0, 2, 30))])
 def test_one_list_of_peers_forms_one_group_in_any_order_of_starts(stack, delays):

@@ -68,6 +68,7 @@ class Site:
             self.confirmed[Message(b"", tag).id] = parent
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("stable", [True, False])
 @pytest.mark.parametrize("stack", STACKS)
 def test_sites_that_are_killed_while_they_write_end_with_equal_databases(stack, stable):

@@ -67,6 +67,7 @@ def test_recycled_and_killed_workers_lose_nothing_of_the_others_messages(stack, 
     play(story, tmp_path, stack)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("stack", STACKS)
 @pytest.mark.parametrize("number", range(3))
 def test_a_killed_worker_and_its_successor_cause_no_warning(stack, number, tmp_path, caplog):

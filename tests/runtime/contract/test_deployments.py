@@ -53,6 +53,7 @@ async def all_up(members):
     await asyncio.sleep(5)
 
 
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize(("stack", "host_limits"), hosts_with())
 @pytest.mark.parametrize(("moved", "heir"), [("r", "r"), ("r.a", "r.a"), ("r.b", "r.b"), ("r", "r.b")])
 def test_a_member_at_an_address_of_another_deployment(stack, host_limits, moved, heir, tmp_path, limits, caplog):
@@ -179,6 +180,7 @@ def spelled(stack, name, domain):
     return {"join": [f"{each}{domain}:7400" for each in "ab"]}
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(("stack", "host_limits"), hosts_with())
 def test_two_groups_whose_lists_lead_to_each_other_for_a_minute_become_one(stack, host_limits, limits):
     limits(**host_limits)
@@ -241,6 +243,7 @@ def pass_address_on(cluster, name):
     listeners[host_of("prod", name), 7400] = listeners[host_of("test", name), 7400]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("has_restarted", [False, True], ids=["plain names", "names with a suffix"])
 @pytest.mark.parametrize("way", ["peers", "join"])
 def test_no_bus_gives_way_to_a_group_in_which_its_name_is_running(way, has_restarted, caplog):
@@ -272,6 +275,7 @@ def test_no_bus_gives_way_to_a_group_in_which_its_name_is_running(way, has_resta
     assert "out of its group" not in caplog.text
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("stack", ["TCB", "locamu"])
 @pytest.mark.parametrize("strangers", ["ab", "abcdefg", "bcdefg"], ids=["fewer", "more", "another root"])
 @pytest.mark.parametrize(("dead", "heir"), [("a", 0), ("a", 1), ("c", 0), ("c", 1)])

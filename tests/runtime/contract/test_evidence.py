@@ -67,6 +67,7 @@ async def test_a_group_that_is_cut_off_raises_at_its_close_unless_nobody_could_a
     assert {each.status().phase for each in (first, second, third)} == {"closed"}
 
 
+@pytest.mark.sampled(2)
 @promise("join")
 async def test_a_seed_that_restarts_publishes_to_the_buses_that_have_outlived_it(scene):
     for is_behind_nat in (False, True):

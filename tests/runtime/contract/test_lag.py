@@ -72,6 +72,7 @@ def warnings(caplog):
     return [each.getMessage() for each in caplog.records if each.levelno == logging.WARNING and WARNING in each.message]
 
 
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize("chatters", [False, True])
 @pytest.mark.parametrize("slow", ["b", "c", "d"])
 @pytest.mark.parametrize("stack", STACKS)
@@ -134,6 +135,7 @@ def test_on_a_cube_a_publisher_names_the_slow_member_at_any_depth_of_its_tree(sl
     assert f" s for {feed.groups[slow].identity} to " in line
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("stable", [True, False])
 @pytest.mark.parametrize("stack", STACKS)
 def test_a_healthy_group_shows_no_lag_under_load_or_at_rest(stack, stable, caplog):

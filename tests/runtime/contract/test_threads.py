@@ -63,6 +63,7 @@ def messages_of(member):
     return (event.message for event in iter(lambda: member.receive(60), None) if isinstance(event, Delivered))
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("stack", SYSTEMS)
 @pytest.mark.parametrize("stable", [True, False])
 def test_in_a_backlog_exactly_the_events_that_were_returned_are_consumed(stack, stable):
@@ -79,6 +80,7 @@ def test_in_a_backlog_exactly_the_events_that_were_returned_are_consumed(stack, 
         assert [(each.tag.dot, each.payload) for each in got] == [(tag.dot, b"%d" % at) for at, tag in enumerate(tags)]
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("stack", SYSTEMS)
 @pytest.mark.parametrize("stable", [True, False])
 def test_bursts_of_several_threads_in_both_directions_arrive_once_and_under_their_tags(stack, stable):

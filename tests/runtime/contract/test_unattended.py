@@ -79,6 +79,7 @@ async def test_a_member_that_came_by_join_is_given_up_after_the_grace_period_wit
     assert "no other member has acknowledged the last messages of a" in warning
 
 
+@pytest.mark.sampled(2)
 @promise("join")
 async def test_two_sides_that_have_given_each_other_up_reunite_and_only_readers_that_lack_something_get_gaps(scene):
     for cut_off in ("e", "de", "ab"):
@@ -103,6 +104,7 @@ async def test_two_sides_that_have_given_each_other_up_reunite_and_only_readers_
     assert_no_advice_for_an_operator(scene)
 
 
+@pytest.mark.sampled(2)
 @promise("join")
 async def test_a_majority_stays_in_its_group_if_the_first_name_restarts_on_the_other_side(scene):
     for way, restarted in itertools.product(ways_in(scene), ("a", "ea", "ae")):
@@ -124,6 +126,7 @@ async def test_a_majority_stays_in_its_group_if_the_first_name_restarts_on_the_o
         await end_all(scene)
 
 
+@pytest.mark.sampled(3)
 @promise()
 async def test_a_side_that_starts_afresh_during_a_cut_meets_the_other_whichever_is_larger(scene):
     for way, restarted in itertools.product(ways_in(scene), ("c", "ab", "bc")):
@@ -235,6 +238,7 @@ async def test_a_trees_node_logs_the_name_of_the_root_that_it_waits_for(scene):
     assert len([each for each in warnings(scene) if "waits for admin" in each]) == 1
 
 
+@pytest.mark.sampled(3)
 @promise()
 async def test_a_short_job_delivers_whoever_is_down_or_has_just_died(scene):
     for dead in ("", "b", "c", "d"):

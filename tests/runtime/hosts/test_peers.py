@@ -131,6 +131,7 @@ async def statuses_beside(wrong, names, stack, mistake, folder):
     return statuses
 
 
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize("stack", ["tcb-dynamic", *FIXED])
 @pytest.mark.parametrize("mistake", ["group", "secret", "stack"])
 @pytest.mark.parametrize(("wrong", "names"), [("a", "abc"), ("c", "abc"), ("f", "abcdef")])

@@ -31,6 +31,7 @@ def in_folder(tmp_path, number):
     return tmp_path / str(number)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("stack", STACKS)
 @pytest.mark.parametrize(
     ("names", "leavers", "sender", "missed"),
@@ -131,6 +132,7 @@ def test_nodes_whose_messages_have_arrived_leave_in_turn_in_any_order(names, sta
         play(partial(scene, order=order), stack, in_folder(tmp_path, number))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("ends", ["leave", "close"])
 @pytest.mark.parametrize("stack", STACKS)
 def test_nodes_that_publish_and_leave_at_about_the_same_time_succeed(stack, ends, tmp_path):

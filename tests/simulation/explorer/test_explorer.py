@@ -199,7 +199,7 @@ MOVING: list[tuple[type[small_stacks.Small], int, int, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.sampled(7)
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(("kind", "nodes", "broadcasts", "settings"), MOVING)
 def test_joins_topics_restarts_and_breaks_are_walked_as_a_plain_walk_does(
     kind: type[small_stacks.Small], nodes: int, broadcasts: int, settings: Mapping[str, Any]
@@ -283,7 +283,7 @@ EXHAUSTED: list[tuple[str, int, int, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("name", "nodes", "broadcasts", "settings"), EXHAUSTED)
 def test_every_schedule_keeps_what_the_stack_promises(
     name: str, nodes: int, broadcasts: int, settings: Mapping[str, Any]

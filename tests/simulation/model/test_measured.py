@@ -51,6 +51,7 @@ def test_every_layout_gives_the_same_latencies(saved, separator, header):
     assert read_matrix(saved("0|2000\n3e3|0".replace("|", separator))).baselines_ns == ((0, 2 * MS), (3 * MS, 0))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("unit", "expected"), [("s", 450 * MS), ("ms", 450_000), ("us", 450)])
 def test_an_experiment_says_what_the_numbers_are(saved, unit, expected):
     saved("0 0.9\n0.9 0")

@@ -44,7 +44,7 @@ def test_a_later_joiner_is_told_too(name):
     assert ("q", "p5") in suspicions(name, [Crash("p5", S), Join("q", 5 * S, "p0")])
 
 
-@pytest.mark.sampled(33)
+@pytest.mark.sampled(11)
 @pytest.mark.parametrize("name", STACKS)
 @pytest.mark.parametrize("reaches", [None, ("p0",)], ids=["plain", "in mid-broadcast"])
 def test_the_check_passes_after_a_crash_unless_the_stack_repairs_nothing(name, reaches):

@@ -77,6 +77,7 @@ def run_and_take_back(node, line):
         raise AbortError(node(line))
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("run", [run_plainly, run_in_a_transaction, run_in_a_script, run_and_take_back])
 @pytest.mark.parametrize("size", [SIZE, SIZE // 4 - 1], ids=["set as a key", "set as a row"])
 def test_a_small_command_neither_copies_nor_stores_a_large_string(run, size):

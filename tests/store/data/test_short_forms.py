@@ -35,6 +35,7 @@ def outcome(rng, world, writes):
     return replies, world.nodes[0].content()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.usefixtures("two_databases")
 @pytest.mark.parametrize("form", FORMS)
 def test_both_sides_of_a_threshold_give_the_same_replies_and_data(form, limits):

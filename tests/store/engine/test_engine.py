@@ -31,6 +31,7 @@ def node():
     return World(payload_limit=2**20).nodes[0]
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize(
     "body",
     [

@@ -62,6 +62,7 @@ def test_a_gateway_is_replaced_before_its_sensor_has_met_the_hub(stack, tmp_path
     play(scene, stack, tmp_path)
 
 
+@pytest.mark.sampled(8)
 @pytest.mark.parametrize("later_s", [0, 0.5, 1, 1.5, 2, 2.5])
 @pytest.mark.parametrize("stack", STACKS)
 def test_a_sensor_is_replaced_at_any_moment_of_its_new_gateways_join(stack, later_s, tmp_path):
@@ -247,6 +248,7 @@ def test_a_root_whose_caller_ends_too_founds_a_tree_with_the_usual_paths(tmp_pat
     play(scene, "locamu", tmp_path)
 
 
+@pytest.mark.sampled(11)
 @pytest.mark.parametrize("has_met", [True, False], ids=["met", "only heard of"])
 @pytest.mark.parametrize("runs_on", [False, True], ids=["returns", "runs on"])
 @pytest.mark.parametrize("depth", [2, 3])
@@ -454,6 +456,7 @@ def test_a_new_root_whose_contact_loses_its_disk_before_the_welcome_begins_anew(
     play(scene, "locamu", tmp_path)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("how", ["kill", "close", "cut off"])
 @pytest.mark.parametrize("stack", STACKS[:2])
 def test_a_node_of_one_list_restarts_while_the_root_is_down_and_moves_back_later(stack, how, tmp_path):
@@ -544,6 +547,7 @@ async def is_refused(node, after_s=0):
     return False
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("stack", STACKS[:3])
 @pytest.mark.parametrize(
     ("names", "absent"),

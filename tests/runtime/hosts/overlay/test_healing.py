@@ -199,6 +199,7 @@ def test_a_leave_is_refused_however_soon_it_follows_the_last_neighbours_end(stac
     play(story, stack)
 
 
+@pytest.mark.sampled(3)
 @both
 @pytest.mark.usefixtures("few_dormant")
 @pytest.mark.parametrize("absence", ["frozen", "frozen with unread messages", "stuck", "unconfirmed"])

@@ -88,6 +88,7 @@ def test_the_run_shows_in_the_id_and_not_in_the_tag():
     assert "+" not in repr(message) + message.tag.to_json()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("stack", "keeps_identity"), [("pc", False), ("pc", True), ("prc", True), ("cptcast", True)])
 def test_former_neighbours_learn_of_replacements_at_other_addresses(stack, keeps_identity):
     def silent(peers):

@@ -32,6 +32,7 @@ def _unmixed(monkeypatch):
     monkeypatch.setattr(OverlayHost, "send", send_but_no_joiner_to_a_seed)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.usefixtures("_unmixed")
 @pytest.mark.parametrize("stack", ["pc", "prc", "cptcast"])
 @pytest.mark.parametrize("count", [1, 2])

@@ -14,6 +14,7 @@ def start(cluster, names, journals=""):
     cluster.advance(5)
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("healing", ["all links", "one link"])
 @pytest.mark.parametrize("change", ["evictions", "joins"])

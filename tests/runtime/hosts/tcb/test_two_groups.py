@@ -146,6 +146,7 @@ def test_a_member_that_is_no_seed_gives_way_together_with_its_seeds(tmp_path):
     play(story, tmp_path)
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("how", ["stop", "kill"])
 @pytest.mark.parametrize("down_s", [0, 2, 700])
 @pytest.mark.parametrize("own_list", [[], ["s1"]], ids=["no list", "itself"])

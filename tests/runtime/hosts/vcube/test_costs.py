@@ -92,6 +92,7 @@ def test_a_founder_that_starts_late_gets_a_broadcast_whose_forwarder_has_died(tm
     play_in(tmp_path, scene, "abc", spare="d")
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("names", ["ab", "abcde"])
 @pytest.mark.parametrize("expired", [0, 3])
 @pytest.mark.parametrize("later", [0, 40])

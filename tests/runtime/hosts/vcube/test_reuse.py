@@ -10,6 +10,7 @@ from causalcast import EvictedError
 from tests.runtime.cubes import play_in
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("is_subscriber", [True, False])
 @pytest.mark.parametrize(
     ("lost", "burst", "pause"),

@@ -150,6 +150,7 @@ def test_a_successor_that_meets_a_lone_founder_first_never_mixes_it_with_the_gro
     play(scene, "abcde")
 
 
+@pytest.mark.sampled(3)
 @SIZES
 @pytest.mark.parametrize("replaced", [0, 2])
 @pytest.mark.parametrize("survivor", [0, -1])
@@ -182,6 +183,7 @@ def test_an_old_journal_gives_way_to_a_redeployed_group(play, names, replaced, s
     play(scene, names)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("old", ["k", "aceik", "abcdef"])
 def test_the_side_with_fewer_running_members_gives_way_although_each_member_hears_only_its_neighbours(play, old):
     names = "abcdefghijk"

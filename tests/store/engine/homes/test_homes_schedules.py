@@ -43,6 +43,7 @@ def test_rare_schedules_with_new_tables(seed):
     assert run(seed, TABLES)["table"]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("rule", examples(gate=QUICKLY_MISSED, full=RULES))
 def test_a_schedule_fails_without_the_rule(monkeypatch, rule):
     scenario, *change = RULES[rule]

@@ -52,6 +52,7 @@ async def replies_until_closed(first, again=b"", *, within_s):
     return [line.split()[0] for line in reading.result().splitlines()]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("options", [(), EXACT, PLACED], ids=["merging", "exact", "placed"])
 @pytest.mark.parametrize("reason", [return_of_tokyo, sigterm])
 def test_a_client_that_never_pauses_is_closed_and_has_a_reply_to_each_write(options, reason):
@@ -83,6 +84,7 @@ def test_redis_py_repeats_no_part_of_a_pipeline_that_takes_several_round_trips()
         assert cluster.run(work()) == (2, b"45", b"30")
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("endless", "bound_s", "replies"),
     [
@@ -125,6 +127,7 @@ def replies_to_each(cluster, reason, pipelines):
     return {text: b" ".join(each).decode() for text, each in zip(pipelines, cluster.run(work()), strict=True)}
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "options", [(), EXACT, PLACED, ("--home", "n*=london")], ids=["merging", "exact", "placed", "home"]
 )

@@ -92,7 +92,7 @@ def test_in_a_rolling_update_a_follower_moves_only_for_its_own_site(tmp_path, ma
     run(tmp_path, scenario, THREE)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("absence", ["restart", "partition"])
 @pytest.mark.parametrize(("asked", "name"), [("paris", "tokyo"), ("london", "tokyo"), ("paris", "mymaster")])
 def test_a_stand_in_closes_the_clients_that_it_has_taken_since_if_the_name_is_in_use(tmp_path, absence, asked, name):

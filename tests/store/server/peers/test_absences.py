@@ -182,6 +182,7 @@ def test_the_last_two_sites_with_a_write_cannot_leave_at_the_same_moment(simulat
     assert paris.client().get("k") == b"1"
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("cut", ["never", "in time to stay", "too late to stay"])
 def test_a_site_that_has_left_lists_exactly_the_writes_that_it_could_not_hand_over(simulated, monkeypatch, cut):
     if cut == "too late to stay":

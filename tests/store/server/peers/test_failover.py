@@ -46,6 +46,7 @@ def be_away(cluster, name, absence, seconds=20):
     cluster.advance(15)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("absence", ABSENCES)
 def test_a_master_that_was_away_ranks_last_whatever_its_clock_says_and_keeps_no_client(absence):
     with store() as cluster:
@@ -68,6 +69,7 @@ def test_a_junior_site_that_was_away_ranks_last_too(absence):
         assert masters(cluster, NAMES[1:]) == {"tokyo"}
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("name", "absence", "master"),
     [("london", each, "paris") for each in ABSENCES] + [("paris", "pause", "london"), ("paris", "restart", "london")],

@@ -54,6 +54,7 @@ TROUBLES = {
 }
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("options", "harm", "kind"), TROUBLES.values(), ids=TROUBLES)
 def test_all_read_one_verdict_and_a_client_of_sentinel_moves_once(options, harm, kind):
     served_by = []
@@ -124,6 +125,7 @@ def cut_one_link(cluster):
     cut(cluster, "paris", "london")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("harm", [slow_the_disk, slow_the_links, cut_one_link])
 def test_what_is_slow_or_relayed_causes_no_failover(harm):
     with store(*EXACT, "--free", "free:*") as cluster:

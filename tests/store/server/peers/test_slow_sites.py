@@ -67,6 +67,7 @@ def pair(kind):
         yield cluster, members
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("bound", BOUNDS, ids=str)
 @pytest.mark.parametrize("kind", [Sites, Replicas])
 def test_only_the_backlogs_limit_stops_writes_and_its_refusal_names_the_slow_member(limits, kind, bound):

@@ -11,6 +11,7 @@ INCR = ["incr", "eu:n"]
 SCRIPT = ["eval", "return redis.call('incr', KEYS[1])", 1, "eu:n"]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("error", "rule", "command"),
     [

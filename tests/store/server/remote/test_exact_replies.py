@@ -94,7 +94,7 @@ def test_a_site_that_is_cut_off_gives_no_reply_from_its_own_data(cluster):
     assert ask(tokyo, "blpop free:empty 0.01") is None
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("line", BLOCKING)
 def test_a_blocking_command_at_a_lagging_site_gets_what_was_added_before(cluster, line):
     paris, tokyo = client(cluster, "paris"), client(cluster, "tokyo")
@@ -224,6 +224,7 @@ def test_the_record_of_writes_is_bounded_and_never_misses_one(limits):
 # Changes of the table, and memory
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("change", ["causal free cache:*", "causal home lock:* paris", "causal home free:* ''"])
 def test_a_change_beside_a_site_that_hangs_is_refused_and_stops_nothing(cluster, change):
     paris = client(cluster, "paris")

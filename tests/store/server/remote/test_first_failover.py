@@ -28,6 +28,7 @@ def require_lock_is_held_for_its_ttl(cluster, taken_at):
     assert due_ms - 50 <= left_ms <= due_ms + 1000
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("ahead_s", [100, 0, -100])
 @pytest.mark.parametrize("successor", ["votes", "is away", "joins later"])
 def test_a_lock_keeps_its_time_to_go_at_a_successor_that_has_never_measured_the_leaders_clock(successor, ahead_s):

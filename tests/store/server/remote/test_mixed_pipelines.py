@@ -125,7 +125,7 @@ def test_each_mixture_takes_at_most_three_times_as_long_as_plain_writes(cluster,
         assert any(round_trips_of(cluster, name, kinds) < 3 * plain + 0.5 for _ in range(2)), kinds
 
 
-@pytest.mark.sampled(8)
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("name", ["paris", "tokyo"])
 @pytest.mark.parametrize("is_aborted", [False, True])
 @pytest.mark.parametrize("kind", [kind for kind, lines in KINDS.items() if "INCR" in str(lines).upper()])
@@ -184,7 +184,7 @@ def test_client_commands_within_a_transaction_take_effect_at_the_own_site(cluste
     cluster.run(scenario())
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("mode", ["", "OPTOUT NOLOOP", "BCAST"])
 @pytest.mark.parametrize("name", ["paris", "tokyo"])
 def test_what_the_leader_has_read_is_invalidated_when_it_changes_and_not_before(cluster, mode, name):

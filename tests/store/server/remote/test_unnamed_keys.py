@@ -18,6 +18,7 @@ async def fill(paris, *others):
         assert await line(f"CAUSAL AFTER {token} 60000") == "OK"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("place", [EU, STRICT_EU], ids=["ordinary", "strict"])
 @pytest.mark.parametrize("home", ["paris", "paris,london,tokyo"])
 def test_the_answer_of_a_home_lists_no_key_of_a_place_since_all_sites_get_it(tmp_path, home, place):

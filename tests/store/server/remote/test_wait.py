@@ -79,6 +79,7 @@ def test_a_write_at_a_home_counts_behind_a_command_that_has_changed_nothing(opti
         cluster["london"].resume()
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("site", ["paris", "tokyo"])
 @pytest.mark.parametrize(("key", "copies"), [("eu:n", 1), ("fr:n", 0)])
 @pytest.mark.parametrize("pause", [0, 60])
