@@ -47,8 +47,8 @@ def main() -> None:
         cases = []
         for name, (ours, theirs) in calls.items():
             rounds = [(_cpu_us(ours, server), _cpu_us(theirs, server)) for _ in range(ROUNDS)]
-            ratio = statistics.median(mine / redis for mine, redis in rounds)
-            cases.append(Case(name, {"call_us": statistics.median(mine for mine, _ in rounds), "times_redis": ratio}))
+            call_us, redis_us = map(statistics.median, zip(*rounds, strict=True))
+            cases.append(Case(name, {"call_us": call_us, "redis_us": redis_us}))
     write("blocking", cases)
 
 

@@ -183,17 +183,17 @@ def _chat_on_redis(consumers: int) -> float:
         return _chat("channels_redis.pubsub.RedisPubSubChannelLayer", config, consumers, server_cpu)
 
 
-async def _compare(ours: Measurement, other: Measurement, rounds: int) -> tuple[float, float]:
-    """Return the median of our seconds, and that of their ratio to the other's."""
+async def _compare(ours: Measurement, other: Measurement, rounds: int) -> tuple[float, float, float]:
+    """Return the medians of our seconds, of the other's seconds, and of the ratio between them."""
     pairs = [(await ours(), await other()) for _ in range(rounds)]
-    return median(one for one, _ in pairs), median(one / two for one, two in pairs)
+    return median(one for one, _ in pairs), median(two for _, two in pairs), median(one / two for one, two in pairs)
 
 
 async def _delivery(stacks: list[str], rounds: int) -> None:
     cases = []
     for stack in stacks:
         async with AsyncExitStack() as exits:
-            seconds, ratio = await _compare(await _buses(exits, stack), await _groups(exits, stack), rounds)
+            seconds, _, ratio = await _compare(await _buses(exits, stack), await _groups(exits, stack), rounds)
         cases.append(Case(stack, {"us_per_delivery": seconds / BURST * 1e6, "times_a_group": ratio}))
     write("bus_delivery", cases)
 
@@ -205,7 +205,7 @@ async def _subscriptions(stacks: list[str], rounds: int) -> None:
             _, bus = await _pair(exits, causalcast.Bus, stack)
             for name, topics in (("one topic", False), ("a topic each", True)):
                 many, few = (partial(_subscribing, bus, count, topics=topics) for count in (10_000, 1000))
-                seconds, ratio = await _compare(many, few, rounds)
+                seconds, _, ratio = await _compare(many, few, rounds)
                 cases.append(Case(f"{stack}, {name}", {"us_a_subscription": seconds * 100, "times_a_thousand": ratio}))
     write("bus_subscriptions", cases)
 
@@ -214,8 +214,8 @@ async def _channels(_: list[str], rounds: int) -> None:
     cases = []
     for consumers, sends in SENDS.items():
         ours, other = (partial(asyncio.to_thread, each, consumers) for each in (_chat_on_a_bus, _chat_on_redis))
-        seconds, ratio = await _compare(ours, other, rounds)
-        figures = {"us_a_group_send": seconds / sends * 1e6, "times_channels_redis": ratio}
+        seconds, peer_seconds, _ratio = await _compare(ours, other, rounds)
+        figures = {"layer_us": seconds / sends * 1e6, "channels_redis_us": peer_seconds / sends * 1e6}
         cases.append(Case(f"{WORKERS * consumers} consumers", figures))
     write("bus_channels", cases)
 
@@ -228,8 +228,8 @@ async def _workers(_: list[str], rounds: int) -> None:
     cases = []
     for name in layer_workers.CASES:
         seconds = median(ours[name] for ours, _ in pairs)
-        ratio = median(ours[name] / other[name] for ours, other in pairs)
-        cases.append(Case(name, {"us_a_layer_message": seconds * 1e6, "times_channels_redis": ratio}))
+        peer_seconds = median(other[name] for _, other in pairs)
+        cases.append(Case(name, {"layer_us": seconds * 1e6, "channels_redis_us": peer_seconds * 1e6}))
     write("bus_workers", cases)
 
 

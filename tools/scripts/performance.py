@@ -1,7 +1,7 @@
 """What follows from the benchmarks' results: the tables of docs/reference/performance.md, and the README's figures."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import compress
 from typing import Any
 
@@ -14,6 +14,8 @@ from performance_rows import (
     LATENCY_FIGURES,
     LATENCY_LOADS,
     LATENCY_SYSTEMS,
+    MEASURED_WITH_LATENCY,
+    README_REQUESTS,
     SIZES,
     Row,
     Source,
@@ -22,27 +24,23 @@ from performance_rows import (
 PAGE = "reference/performance.md"
 RESULTS = DOCS.parent / "tools" / "benchmarks" / "results"
 
-README_LOADS = {
-    "bursts of 100 bytes": "100 B",
-    "bursts of 10 kB": "10 kB",
-    "200 messages of 100 bytes per second": "100 B, 200 a second",
-}
-"""For each row of the README's table among four processes, its case of `breadth`."""
-
 
 def beside_peers() -> str:
     """The README's table of the bus beside its peers, and its sentence on the worst case of the bus."""
     rows = [
-        (load, *(_rounded(_value("breadth", case, column)) for column in ("bus", "redis", "pyzmq")))
-        for load, case in README_LOADS.items()
+        [label, *(_figure(_value("latency", f"{load}: {each}", "cpu_us")) for each in ("bus", "zenoh", "nats"))]
+        for load, label in LATENCY_LOADS.items()
     ]
-    return f"{table(('Load among four processes', '`Bus`', 'redis-py', 'pyzmq'), rows)}\n{_one_subscriber()}"
+    for label, case in README_REQUESTS.items():
+        bus, nats = (_figure(_value("requests", f"{case}: {each}", "cpu_us")) for each in ("Bus", "nats-py"))
+        rows.append([label, bus, "not measured", nats])
+    return f"{table(('Load', '`Bus`', 'Zenoh', 'NATS'), rows)}\n{_one_subscriber()}"
 
 
 def sections() -> Iterator[tuple[str, str, str]]:
     """The page, the source named in the mark, and the text of each part."""
     yield "reference/cli.md", "demo.json", _whole("demo", "System", DEMONSTRATION)
-    yield PAGE, "breadth.json", f"{_whole('breadth', 'Load', INTERFACES)}\n{_one_subscriber()}"
+    yield PAGE, "breadth.json", f"{_whole('breadth', 'Load', INTERFACES, MEASURED_WITH_LATENCY)}\n{_one_subscriber()}"
     yield PAGE, "latency.json", _latencies()
     yield PAGE, "latency_sizes.json", _sizes()
     for name, sources in COMPONENTS.items():
@@ -70,13 +68,14 @@ def _sizes() -> str:
 def _one_subscriber() -> str:
     few, routed = (_rounded(_value("breadth_few", "one reader", each)) for each in ("bus", "bus:locamu(routed=true)"))
     return (
-        f"With forty processes and one subscriber per message, the figure is {few} on TCB "
-        f"and {routed} on routed LoCaMu.\n"
+        f"With forty processes and one subscriber per message, a bus takes {few} times the CPU time of NATS on TCB, "
+        f"and {routed} times on routed LoCaMu.\n"
     )
 
 
-def _whole(result: str, heading: str, columns: dict[str, str]) -> str:
-    rows = ([case["case"], *(_figure(case[each]) for each in columns)] for case in _cases(result))
+def _whole(result: str, heading: str, columns: dict[str, str], omitted: Collection[str] = ()) -> str:
+    cases = (case for case in _cases(result) if case["case"] not in omitted)
+    rows = ([case["case"], *(_figure(case[each]) for each in columns)] for case in cases)
     return table([heading, *columns.values()], rows)
 
 
@@ -92,8 +91,6 @@ def _cells(result: str, row: Row) -> list[str]:
     own = _value(result, row.case, row.column)
     if not row.peer:
         return [row.label, _figure(own), "", ""]
-    if row.ratio_column:
-        return [row.label, _figure(own), row.peer, _rounded(_value(result, row.case, row.ratio_column))]
     other = _value(result, row.peer_case or row.case, row.peer_column or row.column)
     return [row.label, _figure(own), f"{row.peer}: {_figure(other)}", _rounded(own / other) if other else ""]
 

@@ -14,8 +14,6 @@ class Row(NamedTuple):
     """The case of the peer's figure, if that differs from `case`."""
     peer_column: str = ""
     """The column of the peer's figure, if that differs from `column`."""
-    ratio_column: str = ""
-    """The column of the ratio, if the result lacks the peer's figure."""
 
 
 class Source(NamedTuple):
@@ -34,10 +32,6 @@ def _beside(peer: str, column: str, peer_column: str, cases: dict[str, str]) -> 
     return [Row(label, case, column, peer, peer_column=peer_column) for label, case in cases.items()]
 
 
-def _times(peer: str, column: str, ratio_column: str, cases: dict[str, str]) -> list[Row]:
-    return [Row(label, case, column, peer, ratio_column=ratio_column) for label, case in cases.items()]
-
-
 INTERFACES = {
     "nats_us": "NATS (µs)",
     "bus": "`Bus`",
@@ -49,6 +43,8 @@ INTERFACES = {
     "pyzmq": "pyzmq",
 }
 """The columns of `breadth` and their headings."""
+MEASURED_WITH_LATENCY = {"100 B", "10 kB", "100 B, 200 a second"}
+"""The cases of `breadth` that the page omits, because its table of `latency` has the same loads."""
 
 LATENCY_LOADS = {"100 B": "Bursts of 100 B", "10 kB": "Bursts of 10 kB", "200 a second": "100 B, 200 per second"}
 LATENCY_SYSTEMS = {
@@ -66,6 +62,11 @@ LATENCY_FIGURES = {
     "p99_us": "99th percentile (µs)",
 }
 """The loads, systems and columns of `latency`, and their labels."""
+README_REQUESTS = {
+    "Requests of 100 B, one at a time": "2 members, 100 B, sequential",
+    "Requests of 100 B, 64 in flight": "2 members, 100 B, 64 in flight",
+}
+"""The cases of `requests` that follow these loads in the README, by their labels."""
 SIZES = ("1 kB", "10 kB", "100 kB", "1 MB")
 """The payloads of `latency_sizes` and `store_values`."""
 
@@ -92,10 +93,8 @@ KEYSTROKE = "text, typing, 1 a batch: "
 PROTOCOLS = [
     Source("peers_mesh", "bench_peers", [
         _delivery("TCB, bursts", "bursts", "tcb-dynamic", "NATS"),
-        _delivery("TCB as a `Bus`, bursts", "bursts", "tcb-dynamic, bus", "NATS"),
         _delivery("TCB with a journal, bursts", "bursts", "tcb-dynamic, journal", "NATS"),
         _delivery("TCB, 20 messages/s", "20 a second", "tcb-dynamic", "NATS"),
-        _delivery("TCB as a `Bus`, 20 messages/s", "20 a second", "tcb-dynamic, bus", "NATS"),
         _delivery("TCB with a journal, 20 messages/s", "20 a second", "tcb-dynamic, journal", "NATS"),
     ]),
     Source("peers_overlays", "bench_peers", [
@@ -143,11 +142,11 @@ REQUESTS = [
 ]
 
 CHANNEL_LAYER = [
-    Source("bus_channels", "bench_bus", _times("channels_redis", "us_a_group_send", "times_channels_redis", {
+    Source("bus_channels", "bench_bus", _beside("channels_redis", "layer_us", "channels_redis_us", {
         "3 workers, a burst to 3 consumers": "3 consumers",
         "3 workers, a burst to 300 consumers": "300 consumers",
     })),
-    Source("bus_workers", "bench_bus", _times("channels_redis", "us_a_layer_message", "times_channels_redis", {
+    Source("bus_workers", "bench_bus", _beside("channels_redis", "layer_us", "channels_redis_us", {
         "12 workers, to a channel of the same worker": "to a channel of the same worker",
         "12 workers, to a group at all workers": "to a group at all workers",
         "12 workers, to one other worker": "to one other worker",
@@ -189,7 +188,7 @@ DATA_TYPES = [
     Source("editing_trace", "editing_trace", _beside("pycrdt", "causalcast_s", "pycrdt_s", {
         "259,778 recorded edits, one per batch (s)": "259,778 edits, 1 a batch",
     })),
-    Source("blocking", "bench_blocking", _times("redis-py", "call_us", "times_redis", {
+    Source("blocking", "bench_blocking", _beside("redis-py", "call_us", "redis_us", {
         "`SyncReplica`, reading a field: CPU (µs)": "read a field",
         "`SyncReplica`, an increment: CPU (µs)": "increment in a map",
     })),
