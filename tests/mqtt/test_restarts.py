@@ -216,7 +216,6 @@ def test_a_restored_disk_at_another_address_stays_out_at_every_start(tmp_path, m
 CLEAN = {"will": (b"state", b"offline"), "will_retain": False, "clean": True}
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("move", ["stays", "has left again", "has a new id", "comes after the restart"])
 def test_a_killed_node_waits_for_its_tree_and_spares_a_device_that_has_moved(tmp_path, move):
     async def scene(network, _, hub, site, other):

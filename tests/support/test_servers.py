@@ -87,7 +87,6 @@ def has_ended(caller):
     return True
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("server", [member, member_with_tls, store_port, store_socket, control_socket, broker])
 def test_a_connection_that_arrives_in_any_turn_before_the_close_ends_without_a_traceback(run, server, monkeypatch):
     faults = []

@@ -170,14 +170,12 @@ PARTITIONS = {
 }
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("case", DEPLOYS)
 def test_each_job_runs_exactly_once_in_a_deploy(case):
     plans = DEPLOYS[case]
     assert outcomes(*plans) == {tuple(range(sum(plan.split().count("send") for plan in plans)))}
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("case", PARTITIONS)
 def test_a_job_runs_at_most_once_however_long_messages_are_delayed(case):
     assert {(0,)} <= outcomes(*PARTITIONS[case]) <= {(), (0,)}

@@ -43,7 +43,6 @@ def vote(task, _):
     task.votes += 1
 
 
-@pytest.mark.sampled(6)
 @each_kind
 @pytest.mark.parametrize("hint", [Votes, Likes, Counted[int], Quoted, Backported, Annotated[Number, COUNTER]], ids=str)
 def test_a_counter_behind_an_alias_adds_up(cluster, kind, hint):
@@ -51,7 +50,6 @@ def test_a_counter_behind_an_alias_adds_up(cluster, kind, hint):
     assert after_concurrent_edits(cluster, task, task(votes=5), vote).votes == 7
 
 
-@pytest.mark.sampled(7)
 @each_kind
 @pytest.mark.parametrize(
     "hint",
@@ -145,7 +143,6 @@ class Pair(NamedTuple):
     notes: Notes
 
 
-@pytest.mark.sampled(9)
 @each_kind
 @pytest.mark.parametrize(
     "hint",

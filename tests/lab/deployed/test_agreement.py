@@ -138,7 +138,6 @@ def traffic(run, measuring):
     return metrics, sent, received
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("stack", FIVE)
 def test_the_hosts_count_the_copies_and_bytes_of_bursts_on_their_fast_paths(tmp_path, monkeypatch, stack):
     (run,) = runs_of(tmp_path, BURSTS.replace("STACK", stack), engine="hosts")

@@ -22,7 +22,6 @@ def run(client, lines):
     return [client.execute_command(*line.split()) for line in lines.split("; ") if line]
 
 
-@pytest.mark.sampled(5)
 @pytest.mark.parametrize("first_to_meet", ["london", "tokyo"])
 @pytest.mark.parametrize(
     ("before", "at_london", "at_tokyo", "read", "wanted"),
@@ -76,7 +75,6 @@ def test_sites_that_reach_each_other_remove_an_expired_key_without_waiting_for_a
         assert [site.dbsize() for site in sites] == [0] * 3
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("events", ["Ex", "Kx"])
 @pytest.mark.parametrize("is_cut", [False, True])
 @pytest.mark.parametrize("afterwards", ["", "set k again", "incr k"])

@@ -11,7 +11,6 @@ INCR = ["incr", "eu:n"]
 SCRIPT = ["eval", "return redis.call('incr', KEYS[1])", 1, "eu:n"]
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("error", "rule", "command"),
     [

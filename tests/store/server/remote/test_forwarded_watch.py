@@ -32,7 +32,6 @@ def succeeds(cluster, meanwhile, key="eu:k", command=("set", "eu:done", 1)):
             return False
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("writer", ["paris", "london", "tokyo"])
 @pytest.mark.parametrize(
     ("key", "lines"),
