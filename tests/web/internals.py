@@ -56,6 +56,15 @@ def record_packets(server, packets):
     server._send_eio_packet = record_async if server.is_asyncio_based() else record
 
 
+def answer_all(server, text):
+    """Have the clients of an asynchronous Socket.IO server acknowledge each event with `text`."""
+
+    async def answer(client, packet):
+        await server._handle_ack(client, "/", packet.id, [text])
+
+    server._send_packet = answer
+
+
 def run_exit_handler(layer):
     """Run the handler of `atexit` by which the member hands its jobs over before its bus closes."""
     member_of(layer)._withdraw()
@@ -104,6 +113,17 @@ def links_seen_by(layer):
 def note_link(layer, member):
     """Let a layer remember that its link to `member` was up."""
     layer._inboxes[os.getpid()].named.note_links({member}, sees_all=False)
+
+
+def doubt_all_workers(layer):
+    """Let a layer act as if its links had broken since the last announcements."""
+    named = inboxes_of(layer).named
+    member_of(layer).post_office.act(lambda: named.note_links((), sees_all=True))
+
+
+def beat(layer):
+    """Let a layer repeat its announcement now."""
+    member_of(layer).post_office.act(inboxes_of(layer).beat)
 
 
 def forget_senders_without_a_trace(monkeypatch):

@@ -129,7 +129,7 @@ class ThreadedServer(ThreadingMixIn, WSGIServer):
 
 # The listener of a threaded server ends with its bus, as at the program's exit.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-def test_socketio_ends_a_transport_after_a_gap_without_the_packet_that_keeps_a_client_away(tmp_path):
+def test_socketio_ends_a_transport_after_a_gap_without_the_packet_that_keeps_a_client_away(tmp_path, caplog):
     def request(query="", body=None):
         with contextlib.closing(HTTPConnection(HOST, http.server_port, timeout=60)) as connection:
             connection.request("POST" if body else "GET", f"/socket.io/?EIO=4&transport=polling{query}", body)
@@ -157,6 +157,7 @@ def test_socketio_ends_a_transport_after_a_gap_without_the_packet_that_keeps_a_c
                 assert poll.result() in [(200, ""), (400, ANY)]
             assert reasons.get(timeout=60) == server.reason.TRANSPORT_ERROR
             assert request(session)[0] == 400
+            assert "this worker has missed messages" in caplog.text
         finally:
             server.shutdown()
             http.shutdown()

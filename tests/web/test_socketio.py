@@ -9,7 +9,9 @@ import socketio
 
 from causalcast.web.socketio import AsyncBusManager, BusManager
 from harness.ports import HOST, free_range
-from tests.web.internals import close_manager, let_in, record_packets, stand_for_a_process
+from tests.clock import until
+from tests.waiting import wait_until
+from tests.web.internals import answer_all, close_manager, let_in, member_of, record_packets, stand_for_a_process
 
 
 @pytest.fixture
@@ -51,6 +53,49 @@ def test_an_asynchronous_server_a_threaded_one_and_a_script_reach_each_others_ro
     expected = [(client, f'2["chat",{number}]') for client in ("one", "two") for number in (1, 2, 3)]
     assert sorted(asyncio.run(main())) == expected
     assert len(script.status().members) == 3
+
+
+@pytest.mark.parametrize("sender", ["the server", "another manager"])
+def test_a_burst_that_keeps_the_listener_from_running_loses_nothing(manager, sender, monkeypatch):
+    packets = queue.Queue()
+    monkeypatch.setattr("causalcast.runtime.bus.subscription.SUBSCRIPTION_MESSAGES", 16)
+    if sender == "the server":
+        monkeypatch.setattr("causalcast.web.socketio._ListenerQueue._most_messages", 16, raising=False)
+
+    async def main():
+        server = socketio.AsyncServer(async_mode="asgi", client_manager=manager(AsyncBusManager))
+        script = manager(BusManager, write_only=True)
+        record_packets(server, packets)
+        await server.manager.connect("one", "/")
+        script.emit("chat", "first")
+        for number in range(50):
+            if sender == "the server":
+                await server.emit("chat", number, room="elsewhere")
+                wait_until(lambda: not member_of(server.manager).outbox)
+            else:
+                script.emit("chat", number, room="elsewhere")
+        script.emit("chat", "last")
+        assert server.manager.status().gaps == 0
+        server.manager.initialize()
+        return [(await asyncio.to_thread(packets.get, timeout=60))[1] for _ in range(2)]
+
+    assert asyncio.run(main()) == ['2["chat","first"]', '2["chat","last"]']
+
+
+def test_the_answer_of_another_workers_client_reaches_the_callback(manager):
+    async def main():
+        asker, other = (socketio.AsyncServer(async_mode="asgi", client_manager=manager(AsyncBusManager)) for _ in "ab")
+        for each in (asker, other):
+            each.manager.initialize()
+            await each.manager.connect("idle", "/")
+        client = await other.manager.connect("one", "/")
+
+        answer_all(other, "yes")
+        await asker.emit("question", to=client, callback=answers.append)
+        await until(lambda: answers == ["yes"])
+
+    answers = []
+    asyncio.run(main())
 
 
 def test_a_workers_first_client_is_greeted_only_once_that_worker_hears_the_others(manager):
