@@ -39,6 +39,9 @@ class HeldJobs:
     def __len__(self) -> int:
         return self._count
 
+    def __contains__(self, channel: str) -> bool:
+        return channel in self._queues
+
     @property
     def channels(self) -> list[str]:
         """The channels that have jobs."""
