@@ -5,9 +5,12 @@ They run on real sockets and in real time, since the back ends have threads. Eac
 
 import asyncio
 import contextlib
+import gc
 import logging
 import secrets
+import signal
 import socket
+import subprocess
 import sys
 import tempfile
 import time
@@ -21,7 +24,7 @@ import causalcast
 from chaos.compare.outcome import Outcome, count_objects
 from chaos.groups.history import History
 from harness.ports import free_range
-from harness.processes import SyncChild
+from harness.processes import SyncChild, running
 
 WORKERS: Final = 4
 MESSAGES: Final = 50
@@ -38,6 +41,36 @@ with bus.subscribe({ROOM!r}) as messages:
     while messages.receive().payload != b"thanks":
         pass
     os._exit(0)
+"""
+BURST: Final = 20_000
+"""More messages than a subscription of a bus keeps."""
+PAUSE_S: Final = 11.0
+"""Longer than a sender of jobs relies on the last announcement of a worker."""
+LAYER: Final = """
+import asyncio, multiprocessing, os, sys, time
+from causalcast.web.channels import BusChannelLayer
+
+layer = BusChannelLayer(sys.argv[1], listen=sys.argv[2])
+"""
+WORKER: Final = f"""{LAYER}
+async def main():
+    await layer.new_channel()
+    print("ready", flush=True)
+    while True:
+        job = await layer.receive("jobs")
+        for _ in range(job.get("forks", 0)):
+            child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[{PATIENCE_S}])
+            child.start()
+            child.terminate()
+            child.join()
+        print(job["text"], flush=True)
+
+asyncio.run(main())
+"""
+SENDER: Final = f"""{LAYER}
+for line in sys.stdin:
+    asyncio.run(layer.send("jobs", dict(text=line.strip())))
+os._exit(0)
 """
 
 
@@ -77,6 +110,13 @@ class Project(logging.Handler):
 
         options: dict[str, Any] = self.config | ({"keep_alive": 100 + process} if process else {})
         return BusChannelLayer(**options)
+
+    @contextlib.contextmanager
+    def process(self, program: str) -> Iterator[SyncChild]:
+        """Run a program that has the project's settings, and kill it at the end of the block."""
+        line = [sys.executable, "-c", program, str(self.config["folder"]), self.config["listen"]]
+        with running(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
+            yield child
 
     def as_a_container(self) -> None:
         """Take the manual's settings for containers. The task queue's worker is listed, and has no bus yet."""
@@ -205,6 +245,86 @@ async def visitors_leave(project: Project) -> None:
     project.costs["objects that remain"] = count_objects([layer])
 
 
+async def burst_of_emits(project: Project) -> None:
+    """A Socket.IO server gathers many emits, and must still serve its client without a gap."""
+    import socketio  # noqa: PLC0415 - the other trials need no Socket.IO
+
+    from causalcast.web.socketio import AsyncBusManager  # noqa: PLC0415
+
+    packets: asyncio.Queue[Any] = asyncio.Queue()
+    server = socketio.AsyncServer(async_mode="asgi", client_manager=AsyncBusManager(**project.config))
+    server._send_eio_packet = lambda _, packet: packets.put(packet)
+    server.manager.initialize()
+    await server.manager.connect("the visitor", "/")
+    await asyncio.gather(*(server.emit("line", number, room="empty") for number in range(BURST)))
+    await AsyncBusManager(**project.config, write_only=True).emit("line", "done")
+    project.got["the visitor"].append((await asyncio.wait_for(packets.get(), PATIENCE_S)).data)
+    project.costs["gaps"] = server.manager.status().gaps
+
+
+async def _next_line(child: SyncChild) -> str:
+    assert child.stdout is not None
+    return str(await asyncio.wait_for(asyncio.to_thread(child.stdout.readline), PATIENCE_S)).strip()
+
+
+async def job_for_a_paused_worker(project: Project) -> None:
+    """A task sends a job just before the only worker resumes, and ends by `os._exit` as with RQ."""
+    with project.process(WORKER) as worker, project.process(SENDER) as sender:
+        assert sender.stdin is not None
+        await _next_line(worker)
+        print("before the pause", file=sender.stdin, flush=True)
+        project.got["the worker"].append(await _next_line(worker))
+        worker.send_signal(signal.SIGSTOP)
+        await asyncio.sleep(PAUSE_S)
+        print("during the pause", file=sender.stdin)
+        sender.stdin.close()
+        await asyncio.sleep(1)
+        worker.send_signal(signal.SIGCONT)
+        project.got["the worker"].append(await _next_line(worker))
+
+
+async def worker_forks(project: Project) -> None:
+    """A job starts children and terminates them. Its worker must go on, and then die of its own SIGTERM."""
+    layer = project.layer()
+    with project.process(WORKER) as worker:
+        await _next_line(worker)
+        for job in ({"text": "forked", "forks": 20}, {"text": "still running"}):
+            await layer.send("jobs", job)
+            project.got["the worker"].append(await _next_line(worker))
+        worker.terminate()
+        project.got["the supervisor"].append(f"status {await asyncio.to_thread(worker.wait)}")
+
+
+async def layer_for_each_test(project: Project) -> None:
+    """Each test makes a layer that it does not close, and expects its jobs within the second that Channels gives."""
+    for test in range(3):
+        layer = project.layer()
+        await layer.new_channel()
+        for number in range(4):
+            await layer.send("jobs", {"text": f"job {number} of test {test}"})
+            project.got["the tests"].append((await asyncio.wait_for(layer.receive("jobs"), 1))["text"])
+        del layer
+        gc.collect()
+
+
+async def poll_after_a_burst(project: Project) -> None:
+    """A thread publishes a burst, and polls for it with a timeout of 0. A switch of threads can make a poll fail."""
+    successes = 0
+    with causalcast.SyncBus(causalcast.WorkerBus(**project.config)) as bus, bus.subscribe(ROOM) as messages:
+        for _ in range(VISITS):
+            for _ in range(MESSAGES):
+                bus.publish(ROOM, b"line")
+            left = MESSAGES
+            with contextlib.suppress(TimeoutError):
+                messages.receive(timeout=0)
+                successes += 1
+                left -= 1
+            for _ in range(left):
+                messages.receive(timeout=PATIENCE_S)
+    if successes > VISITS / 2:
+        project.got["the thread"].append("most polls succeed")
+
+
 @contextlib.contextmanager
 def _counting_writes() -> Iterator[list[None]]:
     """Give a list that gets an entry for each write to a TCP socket, in any thread."""
@@ -224,7 +344,19 @@ def _counting_writes() -> Iterator[list[None]]:
 
 PROGRAMS: Final = {
     each.__name__: each
-    for each in (first_test, lone_shutdown, shutdown_after_a_job, task, task_without_a_server, visitors_leave)
+    for each in (
+        first_test,
+        lone_shutdown,
+        shutdown_after_a_job,
+        task,
+        task_without_a_server,
+        visitors_leave,
+        burst_of_emits,
+        job_for_a_paused_worker,
+        worker_forks,
+        layer_for_each_test,
+        poll_after_a_burst,
+    )
 }
 
 
