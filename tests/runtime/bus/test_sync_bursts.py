@@ -11,7 +11,7 @@ import pytest
 import causalcast
 from causalcast import Bus, SyncBus
 from causalcast.runtime.api.burst_calls import WRITTEN_CALLS, Burst
-from causalcast.runtime.bus.outbox import Outbox
+from causalcast.runtime.bus.outbox import OUTBOX_MESSAGES, Outbox
 from harness.ports import free_address
 
 JOB = """
@@ -176,6 +176,18 @@ def test_a_poll_does_not_overtake_the_outbox():
                 messages.receive(timeout=30)
             assert numbers(messages, 99) == [*range(1, 100)]
     assert timeouts < 10  # a switch of threads can still cause one
+
+
+@pytest.mark.parametrize("timeout", [0, 1e-6])
+def test_a_publisher_with_a_short_timeout_gives_a_full_outbox_its_turn(timeout):
+    timeouts = 0
+    with SyncBus(Bus("alone", listen="127.0.0.1:0")) as bus:
+        for _ in range(40 * OUTBOX_MESSAGES):
+            try:
+                bus.publish("t", b"", timeout=timeout)
+            except TimeoutError:
+                timeouts += 1
+    assert timeouts < 20  # a switch of threads can still cause one
 
 
 def test_a_publication_that_comes_too_late_for_close_raises(monkeypatch):
