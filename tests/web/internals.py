@@ -135,3 +135,8 @@ def forget_senders_without_a_trace(monkeypatch):
 def silence_receivers(monkeypatch):
     """Let no layer announce itself or ask any more."""
     monkeypatch.setattr("causalcast.web.named_channels.NamedChannels._announce", lambda *_, **__: None)
+
+
+def bound_listeners(monkeypatch, messages):
+    """Let the listener of a Socket.IO manager keep only so many unread messages."""
+    monkeypatch.setattr("causalcast.web.socketio._ListenerQueue._most_messages", messages)

@@ -11,7 +11,15 @@ from causalcast.web.socketio import AsyncBusManager, BusManager
 from harness.ports import HOST, free_range
 from tests.clock import until
 from tests.waiting import wait_until
-from tests.web.internals import answer_all, close_manager, let_in, member_of, record_packets, stand_for_a_process
+from tests.web.internals import (
+    answer_all,
+    bound_listeners,
+    close_manager,
+    let_in,
+    member_of,
+    record_packets,
+    stand_for_a_process,
+)
 
 
 @pytest.fixture
@@ -60,7 +68,7 @@ def test_a_burst_that_keeps_the_listener_from_running_loses_nothing(manager, sen
     packets = queue.Queue()
     monkeypatch.setattr("causalcast.runtime.bus.subscription.SUBSCRIPTION_MESSAGES", 16)
     if sender == "the server":
-        monkeypatch.setattr("causalcast.web.socketio._ListenerQueue._most_messages", 16, raising=False)
+        bound_listeners(monkeypatch, 16)
 
     async def main():
         server = socketio.AsyncServer(async_mode="asgi", client_manager=manager(AsyncBusManager))
