@@ -1,6 +1,8 @@
 """A WATCH whose transaction runs at another site sees every write to that key, and no other."""
 
 import contextlib
+import itertools
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -61,10 +63,60 @@ def test_a_key_that_expires_fails_the_transaction(cluster):
     assert not succeeds(cluster, lambda: None)
 
 
-def test_a_watch_that_the_holder_has_forgotten_fails_once(cluster, limits):
+@pytest.mark.parametrize("is_watched_again", [False, True])
+@pytest.mark.parametrize(("line", "is_run"), [("ping", True), ("incr eu:k", False), ("expire eu:k 99", False)])
+def test_a_watch_that_the_holder_has_forgotten_compares_values(cluster, limits, is_watched_again, line, is_run):
+    def meanwhile():
+        other = cluster["tokyo"].client().pipeline()
+        other.watch("eu:a", "eu:b", "eu:c")
+        cluster["paris"].client().execute_command(line)
+        if is_watched_again:
+            other.watch("eu:k")
+
     limits(watches, MAX_WATCHED_BYTES=5000)
+    assert succeeds(cluster, meanwhile) == is_run
+
+
+def test_a_forgotten_watch_sees_an_expired_key_that_is_not_removed_yet(cluster, limits):
+    limits(watches, MAX_WATCHED_BYTES=5000)
+    cluster.partition("london")
+    cluster.advance(15)
+    cluster["paris"].client().pexpire("eu:k", 800)
     assert not succeeds(cluster, lambda: cluster["tokyo"].client().pipeline().watch("eu:a", "eu:b", "eu:c"))
-    assert succeeds(cluster, lambda: None)
+
+
+def test_a_transaction_may_watch_more_keys_than_the_holder_remembers(cluster, limits):
+    limits(watches, MAX_WATCHED_BYTES=5000)
+    with cluster["tokyo"].client().pipeline() as watcher:
+        watcher.watch("eu:k", *(f"eu:{number}" for number in range(20)))
+        watcher.multi()
+        assert watcher.set("eu:done", 1).execute() == [True]
+
+
+def test_in_every_short_history_a_token_fails_only_after_a_write(limits, monkeypatch):
+    """The holder has room for one watch. It must notice an undone change unless another key has displaced the watch."""
+    limits(watches, MAX_WATCHED_BYTES=1)
+    monkeypatch.setattr(watches, "Client", lambda *_: SimpleNamespace(disturbed=False, watched={"k": 1, "other": 1}))
+    for history in itertools.product(["k", "other", "flip"], repeat=7):
+        watchers = []
+        flips = [0]
+        db = SimpleNamespace(phase=lambda _: 1, digest=lambda _, flips=flips: bytes([flips[0] % 2]))
+        waiting = SimpleNamespace(watch=lambda each, _, to=watchers: to.append(each), unwatch=lambda _: None)
+        core = SimpleNamespace(databases=SimpleNamespace(of=lambda _, db=db: db), waiting=waiting)
+        holder = watches.GuestWatches(core, None)
+        tokens = {}
+        for step, event in enumerate(history):
+            if event == "flip":
+                flips[0] += 1
+                for watcher in watchers:
+                    watcher.disturbed = True
+            else:
+                tokens[step] = holder.watch(event, None)
+        for step, token in tokens.items():
+            if history[step] == "k":
+                writes = history[step:].count("flip")
+                if writes % 2 or not writes or "other" not in history[step:]:
+                    assert holder.has_changed("k", token) == bool(writes), (history, step)
 
 
 def test_a_transaction_succeeds_again_when_the_first_holder_has_gone(cluster):
