@@ -91,7 +91,7 @@ def test_alone_a_sorted_set_is_a_sorted_dict() -> None:
         upkeep(network, draw)
 
 
-ATOMS = st.text() | st.binary() | st.integers(-(2**63), 2**63 - 1)
+ATOMS = st.text() | st.binary() | st.integers(-(2**63), 2**64 - 1)
 
 
 @settings(max_examples=40, deadline=None)

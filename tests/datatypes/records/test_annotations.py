@@ -66,6 +66,36 @@ def test_a_set_and_a_text_behind_an_alias_merge(cluster, kind, hint):
     assert (merged.tags, set(merged.notes)) == ({"a", "b"}, {"a", "b"})
 
 
+RARE_ELEMENTS = [
+    (set[int | str], "a", 2**64 - 1),
+    (set[Number], 1, 2**63),
+    (set[int], 1, 2**64 - 1),
+    (set[tuple[Number, str]], (1, "a"), (2**64 - 1, "b")),
+    (set[tuple[int, int] | int], 1, (1, 2)),
+]
+
+
+@each_kind
+@pytest.mark.parametrize(("hint", "usual", "rare"), RARE_ELEMENTS, ids=str)
+def test_a_set_takes_every_element_that_a_register_takes(cluster, kind, hint, usual, rare):
+    def edit(task, name):
+        task.tags = {usual, rare} if name == "a" else set()
+
+    task = model(kind, "Task", tags=hint)
+    assert after_concurrent_edits(cluster, task, task(tags={usual}), edit).tags == {rare}
+
+
+@pytest.mark.parametrize(("hint", "usual", "rare"), RARE_ELEMENTS, ids=str)
+def test_a_register_that_an_earlier_release_has_stored_goes_on_as_a_set(cluster, hint, usual, rare):
+    register, merging = (model("dataclass", "Task", tags=each) for each in (hint | None, hint))
+    paris = cluster.replica("paris")
+    paris.records("tasks", register)["1"] = register(tags={usual, rare})
+    tasks = paris.records("tasks", merging)
+    with tasks.edit("1") as task:
+        task.tags.remove(rare)
+    assert tasks["1"].tags == {usual}
+
+
 @dataclasses.dataclass
 class Box[T]:
     votes: T

@@ -18,6 +18,8 @@ MAX_DEPTH = 64
 """Levels of maps within maps, and of lists and dicts within one value."""
 MIN_INTEGER = -(2**63)
 MAX_INTEGER = 2**63 - 1
+MAX_ELEMENT = 2**64 - 1
+"""The greatest integer in a set. It is that of a plain value, since a record's field may be stored as either."""
 
 EXTENDED = b"\xc1"
 """The first byte of a packed value that has a type which MessagePack lacks. No MessagePack begins so."""
@@ -209,6 +211,8 @@ def _extension(value: object) -> tuple[int, str]:
 
 def _atom(value: object) -> str | bytes | int:
     if _is_integer(value):
+        if MAX_INTEGER < (plain := _plain(value)) <= MAX_ELEMENT:
+            return int(plain)
         return checked_integer(value, "an element")
     if isinstance(value, str):
         return checked_text(value, "an element")

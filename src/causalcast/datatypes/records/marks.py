@@ -99,7 +99,8 @@ def ordered(items: Iterable[Any]) -> list[Any]:
     try:
         return sorted(listed)
     except TypeError:
-        return sorted(listed, key=repr)
+        # A tuple of a set is a list in the dump of a record, and both must get the same position.
+        return sorted(listed, key=lambda each: repr(list(each) if type(each) is tuple else each))
 
 
 def _with_lists(values: dict[str, Any]) -> dict[str, Any]:
