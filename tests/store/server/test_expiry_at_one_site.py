@@ -128,3 +128,19 @@ def test_a_key_that_expired_under_a_wrong_clock_delays_the_removal_of_no_other(c
     paris.set("brief", "x", ex=1)
     cluster.advance(30)
     assert [(site.dbsize(), site.get("session")) for site in sites] == [(1, b"ann")] * 3
+
+
+@pytest.mark.parametrize("clock_ahead_s", [0, 7200])
+def test_a_site_that_is_short_of_memory_removes_the_expired_keys_that_another_holds(cluster, clock_ahead_s):
+    paris, london, _ = clients_of(cluster)
+    cluster.partition("tokyo")
+    cluster.advance(15)
+    paris.set("session", "ann", ex=3600)
+    for number in range(100):
+        paris.set(f"k{number}", bytes(1000), ex=1)
+    london.config_set("maxmemory", 60_000)
+    cluster.advance(0.5)
+    cluster.set_clock("london", clock_ahead_s)
+    cluster.advance(70 if clock_ahead_s else 25)
+    assert london.set("more", 1)
+    assert paris.get("session") == b"ann"
