@@ -22,9 +22,9 @@ def cluster():
         yield cluster
 
 
-def succeeds(cluster, meanwhile, key="eu:k", command=("set", "eu:done", 1)):
+def succeeds(cluster, meanwhile, key="eu:k", command=("set", "eu:done", 1), others=()):
     with cluster["tokyo"].client().pipeline() as watcher:
-        watcher.watch(key)
+        watcher.watch(key, *others)
         meanwhile()
         cluster.advance(1)
         watcher.multi()
@@ -63,9 +63,15 @@ def test_a_key_that_expires_fails_the_transaction(cluster):
     assert not succeeds(cluster, lambda: None)
 
 
+def test_a_watch_that_the_holder_has_forgotten_fails_once(cluster, limits):
+    limits(watches, MAX_WATCHED_BYTES=5000)
+    assert not succeeds(cluster, lambda: cluster["tokyo"].client().pipeline().watch("eu:a", "eu:b", "eu:c"))
+    assert succeeds(cluster, lambda: None)
+
+
 @pytest.mark.parametrize("is_watched_again", [False, True])
 @pytest.mark.parametrize(("line", "is_run"), [("ping", True), ("incr eu:k", False), ("expire eu:k 99", False)])
-def test_a_watch_that_the_holder_has_forgotten_compares_values(cluster, limits, is_watched_again, line, is_run):
+def test_a_large_transaction_compares_the_values_of_forgotten_watches(cluster, limits, is_watched_again, line, is_run):
     def meanwhile():
         other = cluster["tokyo"].client().pipeline()
         other.watch("eu:a", "eu:b", "eu:c")
@@ -74,7 +80,7 @@ def test_a_watch_that_the_holder_has_forgotten_compares_values(cluster, limits, 
             other.watch("eu:k")
 
     limits(watches, MAX_WATCHED_BYTES=5000)
-    assert succeeds(cluster, meanwhile) == is_run
+    assert succeeds(cluster, meanwhile, others=["eu:l"]) == is_run
 
 
 def test_a_forgotten_watch_sees_an_expired_key_that_is_not_removed_yet(cluster, limits):
@@ -82,7 +88,7 @@ def test_a_forgotten_watch_sees_an_expired_key_that_is_not_removed_yet(cluster, 
     cluster.partition("london")
     cluster.advance(15)
     cluster["paris"].client().pexpire("eu:k", 800)
-    assert not succeeds(cluster, lambda: cluster["tokyo"].client().pipeline().watch("eu:a", "eu:b", "eu:c"))
+    assert not succeeds(cluster, lambda: None, others=["eu:a", "eu:b", "eu:c"])
 
 
 def test_a_transaction_may_watch_more_keys_than_the_holder_remembers(cluster, limits):
@@ -94,7 +100,7 @@ def test_a_transaction_may_watch_more_keys_than_the_holder_remembers(cluster, li
 
 
 def test_in_every_short_history_a_token_fails_only_after_a_write(limits, monkeypatch):
-    """The holder has room for one watch. It must notice an undone change unless another key has displaced the watch."""
+    """The holder has room for one watch. Only a large transaction with a displaced watch may miss a write."""
     limits(watches, MAX_WATCHED_BYTES=1)
     monkeypatch.setattr(watches, "Client", lambda *_: SimpleNamespace(disturbed=False, watched={"k": 1, "other": 1}))
     for history in itertools.product(["k", "other", "flip"], repeat=7):
@@ -116,7 +122,9 @@ def test_in_every_short_history_a_token_fails_only_after_a_write(limits, monkeyp
             if history[step] == "k":
                 writes = history[step:].count("flip")
                 if writes % 2 or not writes or "other" not in history[step:]:
-                    assert holder.has_changed("k", token) == bool(writes), (history, step)
+                    assert holder.check_for(["k"])("k", token) == bool(writes), (history, step)
+                is_displaced = "other" in history[step:]
+                assert holder.check_for([])("k", token) == bool(writes or is_displaced), (history, step)
 
 
 def test_a_transaction_succeeds_again_when_the_first_holder_has_gone(cluster):

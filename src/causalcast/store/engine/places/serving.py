@@ -171,7 +171,7 @@ class PlaceServing:
 
     async def _run(self, guest: Guest, request: Forward, replies: list[bytes]) -> None:
         """Run a prefix of a request's commands, and add their replies. After a WATCH come the tokens of its keys."""
-        first = guest.first_command(request, self._watches.has_changed)
+        first = guest.first_command(request, self._watches.check_for(request.watched or ()))
         for name in request.watched or ():
             self._waiting.watch(guest, name)  # the transaction may have to wait
         replies.append(await guest.run(first))

@@ -4,13 +4,15 @@ A WATCH gets a token for each key, and the EXEC brings the tokens back. The clie
 until the key is written. So a write costs the same however many clients have watched the key and never come back.
 
 A token has a serial number and a fingerprint of the key. While the holder remembers the watch, the number decides, so a
-change that was undone is noticed. Once it has forgotten the watch, the fingerprint decides. Failing the transaction
-instead would fail every attempt of one that watches more keys than the holder remembers.
+change that was undone is noticed. A forgotten watch fails its transaction, which the client then retries. Only for a
+transaction so large that it may displace its own watches at every attempt does the fingerprint decide.
 """
 
 import hashlib
 import secrets
 from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final, NamedTuple
 
 from causalcast.store.data.operations import Name
@@ -20,7 +22,7 @@ from causalcast.store.engine.core import SiteCore
 from causalcast.store.engine.runner import CommandRunner
 
 MAX_WATCHED_BYTES: Final = 16 * 2**20
-"""The estimated memory of the watches. Beyond it the oldest are forgotten, and their transactions compare values."""
+"""The estimated memory of the watches. Beyond it the oldest are forgotten, and their transactions fail."""
 TOKEN_BYTES: Final = 19
 """The length of a token. A digest, which may stand in its place, is longer."""
 _NUMBER_BYTES: Final = 8
@@ -50,7 +52,7 @@ class GuestWatches:
         self._bytes = 0
 
     def watch(self, name: Name, user: User) -> bytes:
-        """Watch a key from now on, and return the token for `has_changed`."""
+        """Watch a key from now on, and return the token for the test of `check_for`."""
         since = self._next_number
         if (earlier := self._watches.get(name)) is not None:
             if self._is_intact(name, earlier):
@@ -68,7 +70,12 @@ class GuestWatches:
             self._forget(next(iter(self._watches)))
         return token
 
-    def has_changed(self, name: Name, seen: bytes) -> bool:
+    def check_for(self, watched: Iterable[Name]) -> Callable[[Name, bytes], bool]:
+        """Return the test of whether a key counts as changed, for a transaction that watches these keys."""
+        is_large = sum(len(name) + _WATCH_OVERHEAD for name in watched) > MAX_WATCHED_BYTES // 2
+        return partial(self._has_changed, is_large=is_large)
+
+    def _has_changed(self, name: Name, seen: bytes, *, is_large: bool) -> bool:
         """Return whether a key counts as changed since `seen`, which is its token or its digest."""
         if len(seen) != TOKEN_BYTES:
             return seen != self._databases.of(name).digest(name)
@@ -77,7 +84,7 @@ class GuestWatches:
             return True
         if (watch := self._watches.get(name)) is not None and number >= watch.since:
             return seen != watch.token or not self._is_intact(name, watch)
-        return seen[_NUMBER_BYTES:] != self._fingerprint(name)
+        return not is_large or seen[_NUMBER_BYTES:] != self._fingerprint(name)
 
     def _is_intact(self, name: Name, watch: _Watch) -> bool:
         """Return whether a key was not written and has not expired since the token of its watch was made."""
