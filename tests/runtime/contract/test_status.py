@@ -113,3 +113,54 @@ def test_the_lag_of_a_peer_amid_a_burst_counts_each_message(journal):
         cluster.group("idle", journal=journal)
         cluster.advance(3)
         cluster.run(main())
+
+
+@pytest.mark.parametrize("stack", [each for each in SYSTEMS if "routed" not in each])
+@pytest.mark.parametrize("count", [2, BURST])
+def test_a_publisher_that_exits_once_nothing_is_unacknowledged_loses_no_message(stack, count):
+    async def main():
+        async with reader.subscribe("t") as messages:
+            await asyncio.sleep(3)
+            for _ in range(count):
+                await writer.publish("t", b"x")
+            while any(link.unacknowledged for link in writer.status().links):
+                await asyncio.sleep(0.1)
+            cluster.kill("a")
+            for _ in range(count):
+                await anext(messages)
+
+    with Cluster(1) as cluster:
+        writer, reader = (cluster.bus(name, stack=stack) for name in "ab")
+        cluster.run(main())
+
+
+@pytest.mark.parametrize("stack", ["tcb-dynamic", "pc", "cptcast", "locamu"])
+def test_the_unacknowledged_frames_of_a_link_amid_a_burst_count_each_message(stack):
+    async def main():
+        async with (
+            causalcast.open("r", listen="r:7400", stack=stack) as writer,
+            causalcast.open("r.a", listen="a:7400", join="r:7400", stack=stack, send_only=True),
+        ):
+            await asyncio.sleep(3)
+            for sent in range(1, 40):
+                await writer.broadcast(bytes(100))
+                (link,) = writer.status().links
+                assert link.unacknowledged - sent in (0, 1)  # an overlay adds a frame of its own
+                assert link.resend_bytes >= 100 * sent
+
+    with Cluster(1) as cluster:
+        cluster.run(main())
+
+
+def test_a_bus_counts_its_open_batch_as_one_unstable_message():
+    async def main():
+        for _ in range(3):
+            await writer.publish("t", b"")
+        status = writer.status()
+        assert [(link.lag, link.lacks, link.unacknowledged) for link in status.links] == [(2, 2, 2)]
+        assert status.unstable == 2
+
+    with Cluster(1) as cluster:
+        writer, _ = (cluster.bus(name) for name in "ab")
+        cluster.advance(3)
+        cluster.run(main())

@@ -15,7 +15,7 @@ from causalcast.model import MembershipChanged, ProcessId, Tag
 from causalcast.runtime.hosts.durable.liveness import DurableLiveness
 from causalcast.runtime.hosts.lag_watch import Unacknowledged
 from causalcast.runtime.hosts.tcb.reachability.link_report import described
-from causalcast.runtime.transport.endpoint import LinkState
+from causalcast.runtime.transport.endpoint import LinkState, with_frames
 from causalcast.runtime.transport.health import LinkHealth
 
 if TYPE_CHECKING:
@@ -42,10 +42,9 @@ class TCBLiveness(DurableLiveness):
     def _raw_link_states(self) -> tuple[LinkState, ...]:
         host = self._host
         sizes = host.protocol.backlog_sizes()
-        batched = len(host.grants.sends.payloads)
-        return tuple(
-            described(each, host, host.reachability, sizes.get(each.peer, 0), batched) for each in host.mesh.states()
-        )
+        batched, _ = host.grants.unsent()
+        links = (with_frames(each, *host.outgoing.unqueued(each.peer)) for each in host.mesh.states())
+        return tuple(described(each, host, host.reachability, sizes.get(each.peer, 0), batched) for each in links)
 
     @override
     def unacknowledged(self, counts: Mapping[type, int]) -> Iterator[Unacknowledged]:

@@ -84,6 +84,11 @@ class OutgoingSpan:
         gathered = len(self._messages)
         return gathered > 0 and all(link.has_room_for_span(gathered + count) for link in self._links)
 
+    def unqueued(self, peer: ProcessId) -> tuple[int, int]:
+        """Return how many messages `push` would queue for `peer`, and the bytes of their payloads."""
+        messages = self._messages if peer in self._destinations else []
+        return len(messages), sum(map(len, map(_payload_of, messages)))
+
     def extend(self, destinations: Sequence[ProcessId], messages: list[DottedMessage]) -> bool:
         """Add all `messages` to the outgoing batch and return true, or add none. They must follow its last message."""
         last = self.last
