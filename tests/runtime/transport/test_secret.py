@@ -126,6 +126,13 @@ def test_a_comment_is_no_secret_in_a_file_or_in_an_argument_of_several_lines(tmp
         Secrets(None, "a", f"-----BEGIN PRIVATE KEY-----\n{NEW}\n-----END PRIVATE KEY-----".encode())
 
 
+@pytest.mark.parametrize("comment", ["# Ansible managed", "  # Ansible managed"])
+def test_a_byte_order_mark_makes_no_secret_of_a_comment(tmp_path, comment):
+    file = written(tmp_path / "s", NEW)
+    file.write_text(f"{comment}\n{NEW}\n", "utf-8-sig")
+    assert Secrets(file, "a").current() == Secrets(None, "a", file.read_bytes()).current() == {NEW.encode()}
+
+
 def test_an_argument_of_one_line_may_begin_like_a_comment():
     assert Secrets(None, "a", f"#{NEW}\n".encode()).current() == {f"#{NEW}".encode()}
 
