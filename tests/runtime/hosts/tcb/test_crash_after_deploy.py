@@ -3,13 +3,18 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
+from causalcast.protocols.tcb import joins
 from causalcast.testing import Cluster
 
 
 @pytest.mark.parametrize("victim", "def")
-@pytest.mark.parametrize("crash_after_s", [1, 2])
-def test_the_successors_evict_one_of_their_own(crash_after_s, victim):
+@pytest.mark.parametrize(("crash_after_s", "is_upgrade"), [(1, False), (2, False), (1, True)])
+def test_the_successors_evict_one_of_their_own(crash_after_s, is_upgrade, victim, monkeypatch):
+    if is_upgrade:  # a contact of release 0.11.0 does not say whom a leaver could not reach
+        record = joins.TransferredMember
+        monkeypatch.setattr(joins, "TransferredMember", lambda *fields: replace(record(*fields), absent=None))
     groups = {}
     consumers = []
 
