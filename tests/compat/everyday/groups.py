@@ -232,6 +232,15 @@ async def read_the_status(team):
     return status.identity, status.phase, status.broadcasts, status.deliveries, trouble, sorted(groups[-1].members)
 
 
+@program((*TCB, *OVERLAYS, *TREES), sizes=(2,))
+async def read_the_status_amid_a_burst(team):
+    *_, sender = await team.run()
+    for _ in range(40):
+        await sender.broadcast(b"order")
+    status = sender.status()
+    return status.broadcasts, status.unstable, [(link.lag, link.lacks, link.unacknowledged) for link in status.links]
+
+
 @program((*CUBE, *TREES))
 async def subscribe_publish_and_unsubscribe(team):
     groups = await team.run()

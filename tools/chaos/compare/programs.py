@@ -22,6 +22,7 @@ from causalcast.runtime.api import opening
 from causalcast.runtime.api.internals import GroupInternals
 from causalcast.simulation import NS_PER_MS, Broadcasts, Exponential, Simulator, schedule
 from causalcast.simulation.world.steps import JoinStep, Step
+from causalcast.support.waiting import poll_until
 from causalcast.testing import Cluster
 from chaos.compare.outcome import Outcome
 from harness.limits import set_limits_by_path
@@ -51,6 +52,52 @@ def seed_with_new_names(_: Path) -> None:
 
     with Cluster(1) as cluster:
         cluster.run(main(), PATIENCE_S)
+
+
+def crash_after_a_deploy(_: Path) -> None:
+    """Slow consumers on TCB are replaced in quick succession, and a successor crashes. The other two evict it."""
+
+    async def consume(group: causalcast.Group) -> None:
+        async for _ in group:
+            await asyncio.sleep(0.5)  # a slow application delays the forgetting of the leavers
+
+    async def begin_to_consume(group: causalcast.Group) -> asyncio.Task[None]:
+        return asyncio.create_task(consume(group))
+
+    def start(name: str) -> asyncio.Task[None]:
+        return cluster.run(begin_to_consume(cluster.group(name, journal=False)))
+
+    for victim in "def":
+        with Cluster(2) as cluster:
+            consumers = [start(name) for name in "abc"]
+            cluster.advance(3)
+            for old, new in zip("abc", "def", strict=True):
+                consumers.append(start(new))
+                cluster.run(cluster[old].broadcast(b"last words"))
+                cluster.run(cluster[old].close())
+            cluster.advance(1)
+            cluster.kill(victim)
+            cluster.advance(90)
+            if any(victim in cluster[name].members for name in "def" if name != victim):
+                raise RunError(f"{victim} has crashed, and is not evicted")
+
+
+def exit_when_all_is_acknowledged(_: Path) -> None:
+    """A job publishes a burst, and exits without a close once its status shows no unacknowledged frame."""
+
+    async def main(job: causalcast.Bus, reader: causalcast.Bus) -> None:
+        async with reader.subscribe("readings") as messages:
+            await asyncio.sleep(3)
+            for _ in range(READINGS):
+                await job.publish("readings", b"reading")
+            await poll_until(lambda: not any(link.unacknowledged for link in job.status().links))
+            cluster.kill("job")
+            for _ in range(READINGS):
+                await anext(messages)
+
+    for stack in ("tcb-dynamic", "pc", "cptcast", "vcube-ps", "locamu"):
+        with Cluster(1) as cluster:
+            cluster.run(main(cluster.bus("job", stack=stack), cluster.bus("reader", stack=stack)), PATIENCE_S)
 
 
 def _with_interest(interest: str, name: str, **options: Any) -> causalcast.Group:
@@ -202,6 +249,8 @@ PROGRAMS: Final[dict[str, Callable[[Path], None]]] = {
     each.__name__: each
     for each in (
         seed_with_new_names,
+        crash_after_a_deploy,
+        exit_when_all_is_acknowledged,
         site_without_a_way_up,
         deploy_during_a_cut,
         restart_without_the_root,
