@@ -118,8 +118,8 @@ PROTOCOLS = [
             "locamu, 500 sites, each sends up every 5 s", "hub_us_a_message"),
     ]),
     Source("absence", "bench_absence", [
-        Row("TCB with journals, catching up on 5,000,000 messages (s)",
-            "5,000,000 messages of 100 bytes, journals", "catching_up_s"),
+        Row("TCB with journals, catching up on 500,000 messages (s)",
+            "500,000 messages of 100 bytes, journals", "catching_up_s"),
     ]),
     Source("join", "bench_join", [
         Row("TCB with journals, joining with 1 GiB of state (s)", "1,024 MiB in 1,048,576 rows, journals", "joining_s"),
@@ -159,11 +159,6 @@ MQTT = [
         Row("QoS 1 in bursts: broker's CPU per delivery (µs)", "causalcast", "broker_us", "Mosquitto", "Mosquitto"),
         Row("Messages lost of 2,000 when the hub is killed", "causalcast", "lost_at_a_kill", "Mosquitto", "Mosquitto"),
     ]),
-    Source("mqtt_fleet", "bench_mqtt", _beside("Mosquitto", "mqtt_node", "mosquitto", {
-        "Memory per idle TLS client (kB)": "memory of an idle TLS client (kB)",
-        "10,000 TLS clients reconnect: CPU (s)": "the same: CPU (s)",
-        "10,000 TLS clients reconnect: peak memory (MiB)": "the same: peak memory (MiB)",
-    })),
     Source("mqtt_disk", "bench_mqtt", _beside("Mosquitto", "mqtt_node", "mosquitto", {
         "Five local messages/s: disk writes (MB/day)": "the readings stay at the site (MB a day)",
         "Five messages/s to the hub: disk writes (MB/day)": "they go to the hub (MB a day)",
@@ -257,8 +252,6 @@ AUDIT = [
     Source("audit_sizes", "bench_audit", [
         Row("10 million events without Spark: CPU (s)", "10 M events, 10 processes", "local_cpu_seconds"),
         Row("10 million events on Spark: CPU (s)", "10 M events, 10 processes", "spark_cpu_seconds"),
-        Row("100 million events on Spark: CPU (s)", "100 M events, 10 processes", "spark_cpu_seconds"),
-        Row("100 million events on Spark: peak memory (MiB)", "100 M events, 10 processes", "spark_peak_mib"),
     ]),
     Source("raw_logs", "bench_logs", [
         Row(f"A million lines of {what}: CPU (s)", case, "audit_cpu_s", peer, peer_column="peer_cpu_s")
@@ -268,9 +261,6 @@ AUDIT = [
             ("JSON on Spark", "PySpark", "JSON on Spark, beside a PySpark job"),
         )
     ]),
-    Source("queue_monitor", "bench_monitor", [
-        Row("Monitoring live logs: events per CPU second", "order: key", "events_per_cpu_second"),
-    ]),
 ]
 
 SIMULATION = [
@@ -278,20 +268,6 @@ SIMULATION = [
         Row("Flooding 10,000 nodes: CPU (s)", FLOOD + "causalcast", "cpu_seconds", "SimPy", FLOOD + "simpy"),
         Row("TCB with 128 members: events per CPU second",
             "tcb, 128 members, 2 broadcasts each", "events_per_cpu_second"),
-    ]),
-    Source("overlay", "bench_overlay", [
-        Row("CPTCast, 10,000 nodes and 100 broadcasts: CPU (s)",
-            "cptcast, 10,000 nodes, 100 broadcasts", "cpu_seconds"),
-    ]),
-    Source("pubsub", "bench_pubsub", [
-        Row("VCube-PS, 1,024 nodes that each publish once: CPU (s)", "1,024 nodes, 1,024 publishers", "cpu_s"),
-    ]),
-    Source("measure", "bench_measure", _beside("PySpark", "cpu_seconds", "peer_cpu_seconds", {
-        "`measure` of 763,334 rows: CPU (s)": "`measure`, beside a hand-written job",
-    })),
-    Source("explore", "bench_explore", [
-        Row("Exploring TCB with 3 members and 3 broadcasts, `--prompt all`: CPU (s)",
-            "`--stack tcb --nodes 3 --broadcasts 3 --prompt all`", "cpu_seconds"),
     ]),
 ]
 # fmt: on
