@@ -4,7 +4,6 @@ import pickle
 import shutil
 import sys
 import time
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
@@ -43,16 +42,13 @@ class Calls(Probe):
 
 
 @pytest.fixture
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The example, with a stack that imports a second module, in a folder that is not the working one."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", list(sys.path))
     own = Path(shutil.copytree(Path(__file__).parents[3] / "examples" / "paper", tmp_path / "own"))
     change(own / "fanout.toml", "gossip:", "repaired.py:")
     change(own / "fanout.toml", "nodes = 200", "nodes = 6")
-    yield own
-    for name in ("gossip", "repaired", "calls"):
-        sys.modules.pop(name, None)
+    return own
 
 
 def change(file: Path, old: str, new: str) -> None:

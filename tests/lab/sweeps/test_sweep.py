@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -69,8 +68,7 @@ def test_a_sweep_that_was_stopped_goes_on_with_what_is_missing_also_in_another_f
     assert (third.swept.ran, len(third.swept.earlier), third.summary.cells) == (0, 8, here.cells)
 
 
-def test_a_run_that_is_killed_or_raises_is_named_stops_no_other_and_is_tried_again(spark, tmp_path, monkeypatch):
-    monkeypatch.setattr(sys, "path", list(sys.path))
+def test_a_run_that_is_killed_or_raises_is_named_stops_no_other_and_is_tried_again(spark, tmp_path):
     (mark := tmp_path / "misbehave").touch()
     (tmp_path / "misbehaving.py").write_text(MISBEHAVING.replace("MARK", repr(str(mark))))
     changes = (
@@ -92,7 +90,6 @@ def test_a_run_that_is_killed_or_raises_is_named_stops_no_other_and_is_tried_aga
     assert {row.seed for row in lab.results(spark, tmp_path / "tiny", partial=True).collect()} == {1, 4}
     mark.unlink()
     assert "2 runs done, 2 were done before, 0 failed" in invoke(*running).stdout
-    sys.modules.pop("misbehaving", None)
 
 
 def test_what_fails_every_job_is_blamed_on_no_run(spark, tmp_path, monkeypatch):
