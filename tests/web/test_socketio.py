@@ -90,6 +90,18 @@ def test_a_burst_that_keeps_the_listener_from_running_loses_nothing(manager, sen
     assert asyncio.run(main()) == ['2["chat","first"]', '2["chat","last"]']
 
 
+def test_the_only_server_does_not_wait_at_its_end_for_a_listed_machine_that_never_ran(manager, caplog):
+    async def main():
+        server = socketio.AsyncServer(async_mode="asgi", client_manager=lone)
+        await lone.connect("one", "/")
+        await server.emit("chat", "hello", room="elsewhere")
+
+    lone = manager(AsyncBusManager, join=f"{HOST}:{free_range(1)[0]}", secret="s" * 32)
+    asyncio.run(main())
+    close_manager(lone)
+    assert "none is connected" in caplog.text
+
+
 def test_the_answer_of_another_workers_client_reaches_the_callback(manager):
     async def main():
         asker, other = (socketio.AsyncServer(async_mode="asgi", client_manager=manager(AsyncBusManager)) for _ in "ab")

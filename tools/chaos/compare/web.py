@@ -6,6 +6,7 @@ They run on real sockets and in real time, since the back ends have threads. Eac
 import asyncio
 import contextlib
 import gc
+import json
 import logging
 import secrets
 import signal
@@ -71,6 +72,18 @@ SENDER: Final = f"""{LAYER}
 for line in sys.stdin:
     asyncio.run(layer.send("jobs", dict(text=line.strip())))
 os._exit(0)
+"""
+EMITTER: Final = """
+import asyncio, json, sys, socketio
+from causalcast.web.socketio import AsyncBusManager
+
+async def main():
+    server = socketio.AsyncServer(async_mode="asgi", client_manager=AsyncBusManager(**json.loads(sys.argv[1])))
+    await server.manager.connect("the visitor", "/")
+    await server.emit("line", "hello", room="empty")
+    print("served", flush=True)
+
+asyncio.run(main())
 """
 
 
@@ -262,6 +275,16 @@ async def burst_of_emits(project: Project) -> None:
     project.costs["gaps"] = server.manager.status().gaps
 
 
+async def lone_shutdown_after_an_emit(project: Project) -> None:
+    """The only container runs a Socket.IO server, which serves a visitor and exits."""
+    project.as_a_container()
+    line = [sys.executable, "-c", EMITTER, json.dumps(project.config, default=str)]
+    with running(line, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as server:
+        project.got["the supervisor"].append(await _next_line(server))
+        with project.step("the shutdown"):
+            await asyncio.to_thread(server.wait)
+
+
 async def _next_line(child: SyncChild) -> str:
     assert child.stdout is not None
     return str(await asyncio.wait_for(asyncio.to_thread(child.stdout.readline), PATIENCE_S)).strip()
@@ -352,6 +375,7 @@ PROGRAMS: Final = {
         task_without_a_server,
         visitors_leave,
         burst_of_emits,
+        lone_shutdown_after_an_emit,
         job_for_a_paused_worker,
         worker_forks,
         layer_for_each_test,
