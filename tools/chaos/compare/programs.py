@@ -206,6 +206,40 @@ def start_beside_a_restored_site(folder: Path) -> None:
         site.start()
 
 
+def large_forwarded_watch(_: Path) -> None:
+    """A transaction watches 10,000 keys of a place, through a site that is not a holder. Nobody else writes them."""
+    import redis  # noqa: PLC0415 - the other trials need no client of Redis
+
+    with Cluster(1) as cluster:
+        _paris, tokyo = (cluster.site(name, "--place", "eu:*=paris").client() for name in ("paris", "tokyo"))
+        cluster.advance(15)
+        with tokyo.pipeline() as watcher:
+            watcher.watch(*(f"eu:{number}" for number in range(10_000)))
+            watcher.multi()
+            try:
+                watcher.set("eu:done", 1).execute()
+            except redis.WatchError as error:
+                raise RunError("the transaction fails although no watched key has changed") from error
+
+
+def small_site_during_an_absence(_: Path) -> None:
+    """Keys expire while a site is absent. Another site, whose `maxmemory` they exceed, accepts writes again."""
+    import redis  # noqa: PLC0415 - the other trials need no client of Redis
+
+    with Cluster(1) as cluster:
+        paris, london, _tokyo = (cluster.site(name).client() for name in ("paris", "london", "tokyo"))
+        london.config_set("maxmemory", 60_000)
+        cluster.partition("tokyo")
+        cluster.advance(15)
+        for number in range(100):
+            paris.set(f"k{number}", bytes(1000), ex=1)
+        cluster.advance(25)
+        try:
+            london.set("more", 1)
+        except redis.OutOfMemoryError as error:
+            raise RunError("london is full of keys that have expired") from error
+
+
 def stored_schedules(folder: Path) -> None:
     """The schedules of overlapping broadcasts replay, on the five systems and on the printed listings."""
     names = ("p0", "p1", "p2", "p3", "p4")
@@ -255,6 +289,8 @@ PROGRAMS: Final[dict[str, Callable[[Path], None]]] = {
         deploy_during_a_cut,
         restart_without_the_root,
         start_beside_a_restored_site,
+        large_forwarded_watch,
+        small_site_during_an_absence,
         stored_schedules,
         stored_sweeps,
     )
