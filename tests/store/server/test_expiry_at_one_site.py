@@ -144,3 +144,20 @@ def test_a_site_that_is_short_of_memory_removes_the_expired_keys_that_another_ho
     cluster.advance(70 if clock_ahead_s else 25)
     assert london.set("more", 1)
     assert paris.get("session") == b"ann"
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_keys_that_another_site_has_held_for_long_make_room_as_soon_as_it_is_needed(cluster, policy):
+    paris, london, _ = clients_of(cluster)
+    london.config_set("maxmemory", 200_000, "maxmemory-policy", policy)
+    cluster.partition("tokyo")
+    cluster.advance(15)
+    for number in range(100):
+        paris.set(f"expired{number}", bytes(1000), ex=1)
+    cluster.advance(145)
+    assert london.dbsize() == 100
+    for number in range(100):
+        london.set(f"live{number}", bytes(1000))
+        cluster.advance(0.1)
+    assert len(london.keys("live*")) == 100
+    assert london.info("stats")["evicted_keys"] == 0
