@@ -104,3 +104,14 @@ def test_the_model_finds_a_rule_that_trusts_the_own_clock(monkeypatch):
 def test_the_model_finds_a_removal_that_cannot_be_repaired(monkeypatch):
     monkeypatch.setattr(Database, "remove_expired", lambda db, key: db.replica.write(Write(db.name(key), ends=True)))
     assert None in explore(*RENEWALS[0][:3], (B,))[0]
+
+
+def test_a_site_forgets_the_held_keys_of_another_that_a_flush_has_removed():
+    world = prepared("set k ann", "", 0)
+    b = world.nodes[B]
+    b.sweep()
+    assert internals.count_keys_left_to_others(b.engine) == 1
+    run(b, "flushall")
+    list(b.replica.keyspace.renew_timers())  # as after the flush of many keys
+    b.sweep()
+    assert internals.count_keys_left_to_others(b.engine) == 0
