@@ -5,6 +5,7 @@ import contextlib
 import os
 import re
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Final
@@ -47,6 +48,14 @@ class Machine:
         line = [sys.executable, "-m", "chaos.machine_main", msgspec.json.encode(self.orders).decode()]
         with self.log.open("ab") as log:
             self._process = SyncChild(line, cwd=self.disk.folder, env=self._environment, stderr=log)
+
+    async def confirm_move(self) -> None:
+        """Run `causalcast moved` on the journal, without which a copy refuses to start at a new address."""
+        line = [sys.executable, "-m", "causalcast", "moved", "--journal", "journal"]
+        with self.log.open("ab") as log:  # a release without that rule refuses the command
+            await asyncio.to_thread(
+                subprocess.run, line, cwd=self.disk.folder, env=self._environment, stdout=log, stderr=log, check=False
+            )
 
     def kill(self) -> None:
         """End the process by SIGKILL, if there is one."""

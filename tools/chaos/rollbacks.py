@@ -153,7 +153,10 @@ class Run:
         clone = await self._add(victim.name)
         self._note(f"{clone.label} is a clone of {victim.label}")
         clone.disk.restore(backup)
+        await clone.confirm_move()  # the operator's mistake
         await self._come_back([clone], apart)
+        if self._kind != "store":  # a clone that has never run proves nothing, but a site may refuse a name in use
+            clone.check()
         if self._draw.random() < 0.5:
             self._partition([])
             async with self._writing():
