@@ -6,10 +6,14 @@ import sys
 
 import pytest
 
+from harness.ports import HOST, free_range
 from harness.processes import running
-from tests.web.test_channels import config
 
-__all__ = ["config"]
+
+@pytest.fixture
+def config(tmp_path):
+    return {"folder": str(tmp_path), "listen": f"{HOST}:{free_range(4)[0]}"}
+
 
 FORKING_WORKER = """
 import os, signal, sys

@@ -6,6 +6,7 @@ once, at any point among the deliveries. So c's renewal can meet two removals, i
 
 import pytest
 
+from causalcast.store import compiled
 from causalcast.store.data.database import Database
 from causalcast.store.data.operations import Write
 from causalcast.store.engine.keys.held_keys import MIN_HOLD_MS
@@ -96,11 +97,16 @@ def test_a_site_whose_clock_is_ahead_removes_no_live_key():
     assert explore("set k ann", "", "get k", (A, B), ahead_ms=3_600_000) == ({b"ann"}, False)
 
 
+plants_a_fault = pytest.mark.skipif(compiled.in_use(), reason="a compiled class takes no patch: make test-pure")
+
+
+@plants_a_fault
 def test_the_model_finds_a_rule_that_trusts_the_own_clock(monkeypatch):
     internals.count_all_expired_keys_as_held_up(monkeypatch)
     assert explore("set k ann", "", "get k", (B,), ahead_ms=3_600_000) == ({b"ann", None}, True)
 
 
+@plants_a_fault
 def test_the_model_finds_a_removal_that_cannot_be_repaired(monkeypatch):
     monkeypatch.setattr(Database, "remove_expired", lambda db, key: db.replica.write(Write(db.name(key), ends=True)))
     assert None in explore(*RENEWALS[0][:3], (B,))[0]
