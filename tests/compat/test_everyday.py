@@ -281,3 +281,11 @@ def test_each_intended_difference_has_its_line_under_upgrading():
 )
 def test_another_result_a_new_wait_and_an_outdated_entry_are_reported(new, intended, is_break):
     assert bool(breaks({"start: pc": Outcome("ok", 1)}, {"start: pc": new}, intended)) == is_break
+
+
+@pytest.mark.parametrize(("failure", "is_mended"), [("split", True), (outcome.NO_RESULT, False)])
+def test_a_trial_without_a_result_on_the_older_release_is_not_mended(failure, is_mended):
+    old = comparing.Player("old", lambda _: outcome.Outcome(failures={failure: "why"}))
+    new = comparing.Player("new", lambda _: outcome.Outcome(failures={}))
+    verdict = comparing.compare(trial_of("1"), old, new)
+    assert (bool(verdict.mended), bool(verdict.breaks)) == (is_mended, not is_mended)

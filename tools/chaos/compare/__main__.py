@@ -5,7 +5,7 @@
 - a warning has gone, although its trouble is still there;
 - a start, a publish, a flush, a close or a leave takes longer;
 - a message takes more writes, or more objects remain;
-- the oracle finds a new fault, or the run gives no result.
+- the oracle finds a new fault, or either release gives no result.
 
 Without RUN, all programs and kept plans run, and then fresh seeds of groups and buses in turn.
 A plan in which the oracle finds a fault on the older release, and none on the newer, is mended and is not compared.

@@ -118,6 +118,8 @@ def compare(trial: Trial, old: Player, new: Player, *, knows_changes: bool = Fal
         with tempfile.TemporaryDirectory() as folder:
             before, after = (each.play(replace(trial, timing=timing, folder=folder)) for each in (old, new))
         cpu_s += before.cpu_s + after.cpu_s
+        if NO_RESULT in before.failures and not after.failures:  # the trial itself may be broken there
+            return Comparison({"the older release gives no result": before.failures[NO_RESULT]}, [], 0, cpu_s)
         if before.failures and not after.failures:
             return Comparison({}, sorted(before.failures), 0, cpu_s)
         found = worse(before, after, SLACK_S if trial.kind == "groups" else PROMPT_SLACK_S)
