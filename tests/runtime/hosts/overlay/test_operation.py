@@ -65,6 +65,9 @@ def test_a_seed_says_what_it_waits_for_and_founds_when_told_to():
 @pytest.mark.sampled(1)
 @each_stack
 def test_members_outlive_both_contacts_and_take_them_in_again(stack, limits):
+    # A contact can die with the pings of a joiner's new links, which then open only after this timeout.
+    limits(WAY_NS=2_000_000_000)
+
     async def main():
         seeds = addresses(2)
         async with starter(stack) as start:
