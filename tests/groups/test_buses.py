@@ -37,11 +37,20 @@ def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
     check(outcome_of(draw(seed)))
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=20, full=200)))
+REPEATS_A_MESSAGE = 182
+"""The seed of a limit in the guide: a restarted process meets a bus that has only just caught up after a partition."""
+
+
+@pytest.mark.parametrize("seed", sorted({*range(examples(gate=20, full=200))} - {REPEATS_A_MESSAGE}))
 def test_services_keep_their_guarantees_under_random_faults(outcome_of, seed):
     outcome = outcome_of(with_services.draw(seed))
     check(outcome)
     assert outcome["counts"]["requests"] > 0
+
+
+@pytest.mark.thorough
+def test_a_restarted_process_whose_neighbour_has_just_caught_up_gets_a_duplicate_and_nothing_worse(outcome_of):
+    assert outcome_of(with_services.draw(REPEATS_A_MESSAGE))["failures"].keys() == {"old message"}
 
 
 @pytest.mark.parametrize("name", BUS_PLANS)

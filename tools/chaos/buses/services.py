@@ -33,7 +33,7 @@ TIMEOUT_S: Final = 8.0
 SETTLED_S: Final = 10.0
 """After so long on a healthy network, a caller and a responder must know each other."""
 LARGE_BURST: Final = 50
-"""Bursts of this size could overflow the short queue of a responder that pauses."""
+"""So many messages at once, in a burst or after a partition, could overflow the short queue of a pausing responder."""
 GRACEFUL: Final = {"rolling", "blue-green", "jobs", "burst", "quiet", "stuck", "wrong-clock", "offset-clock"}
 """The faults that excuse no failed request."""
 
@@ -121,6 +121,10 @@ class Requests:
     def has_responder(self, since: float) -> bool:
         """Return whether one responder has run from a time until now."""
         return any(each.since <= since and each.until == math.inf and not each.life.end for each in self.offers)
+
+    def has_backlog(self, reader: Reader | None) -> bool:
+        """Return whether `reader` has yet to get `LARGE_BURST` messages that have been published."""
+        return reader is not None and self._owed(reader).bit_count() >= LARGE_BURST
 
     def _owed(self, reader: Reader) -> int:
         return self._record.in_topics(reader.topics) & ~reader.earlier & ~reader.got & ~reader.announced
@@ -236,7 +240,7 @@ class ServiceProgram:
             self._requests.read(int(item.payload), self._process.life, reader)
             self._answering.add(task := self._process.do(self._answer(item)))
             task.add_done_callback(self._answering.discard)
-            if self._chance.random() < 0.02 and self._may_pause:
+            if self._chance.random() < 0.02 and self._may_pause and not self._requests.has_backlog(reader):
                 await asyncio.sleep(1)  # so that the handover has unread requests
                 self._stop_unless_at_rest()
         elif item is not None and reader is not None:
