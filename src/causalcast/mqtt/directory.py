@@ -72,7 +72,7 @@ class PrefixDirectory:
         """All that a known prefix continues."""
         self._owes_question = False
         self._owes_answer = False
-        self._index(node.prefixes)
+        self._index([*node.prefixes, node.prefix])
 
     def _index(self, prefixes: list[bytes]) -> None:
         self._beginnings.update(prefix[:end] for prefix in prefixes for end in range(len(prefix)))
