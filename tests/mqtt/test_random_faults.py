@@ -437,7 +437,9 @@ def faults_of(seed, folder):
     return simulate(scene, folder / str(seed), NAMES, seed, files, SETTINGS)
 
 
-@pytest.mark.parametrize("seed", range(examples(gate=1, full=100)))
+# In seed 12, a node restarts after it has dialled a parent with more restarts.
+# In seed 17, a home repeats a deletion at its start.
+@pytest.mark.parametrize("seed", sorted({*range(examples(gate=1, full=100)), 12, 17}))
 def test_clients_get_what_is_promised(tmp_path, seed):
     assert faults_of(seed, tmp_path) == []
 
