@@ -169,10 +169,11 @@ def test_an_evicted_worker_opens_again_and_applies_what_only_it_had(cluster, sta
 
     evict(cluster, a, write)
     b.subscribe(changes.append)
+    member = b.group  # the worker can replace it between two looks
     cluster.heal()
 
     async def until_refused() -> None:
-        while not b.group.evicted:
+        while not member.evicted:
             await asyncio.sleep(0.0001)
         with pytest.raises(NoRoomError, match="opening again"):
             hits.increment()
