@@ -77,7 +77,12 @@ COMPARED = [
     "web:visitors_leave",
 ]
 """The runs that the gate also plays on the last release. It leaves out the programs whose outcome is a real time."""
-BUS_SEEDS = sorted({*range(examples(gate=70, full=700)), 108, *range(1_000_000_080, 1_000_000_090), 1_000_000_096})
+REPEATS_A_MESSAGE = 182
+"""The seed of a limit in the guide: a restarted process meets a bus that has only just caught up after a partition."""
+BUS_SEEDS = sorted(
+    {*range(examples(gate=70, full=700)), 108, *range(1_000_000_080, 1_000_000_090), 1_000_000_096}
+    - {REPEATS_A_MESSAGE}
+)
 """The further seeds have the kinds of fault that the first ones lack."""
 BUS_PLANS = sorted(file.stem for file in KEPT_BUS_PLANS.glob("*.json"))
 CASES = [(stack, name) for stack in LARGE_SIZES for name, day in DAYS.items() if stack.partition("(")[0] in day.systems]

@@ -15,7 +15,7 @@ from chaos.groups.plan import SYSTEMS, Fault, Plan, named
 from harness.processes import ROOT
 from tests.effort import examples
 from tests.groups.internals import BUS_FAULTS
-from tests.groups.runs import BUS_PLANS, BUS_SEEDS
+from tests.groups.runs import BUS_PLANS, BUS_SEEDS, REPEATS_A_MESSAGE
 from tests.sites.simulator import simulating
 
 
@@ -37,10 +37,6 @@ def test_buses_keep_their_promises_under_random_faults(outcome_of, seed):
     check(outcome_of(draw(seed)))
 
 
-REPEATS_A_MESSAGE = 182
-"""The seed of a limit in the guide: a restarted process meets a bus that has only just caught up after a partition."""
-
-
 @pytest.mark.parametrize("seed", sorted({*range(examples(gate=20, full=200))} - {REPEATS_A_MESSAGE}))
 def test_services_keep_their_guarantees_under_random_faults(outcome_of, seed):
     outcome = outcome_of(with_services.draw(seed))
@@ -49,8 +45,9 @@ def test_services_keep_their_guarantees_under_random_faults(outcome_of, seed):
 
 
 @pytest.mark.thorough
-def test_a_restarted_process_whose_neighbour_has_just_caught_up_gets_a_duplicate_and_nothing_worse(outcome_of):
-    assert outcome_of(with_services.draw(REPEATS_A_MESSAGE))["failures"].keys() == {"old message"}
+@pytest.mark.parametrize("plan_of", [draw, with_services.draw], ids=["without services", "with services"])
+def test_a_restarted_process_whose_neighbour_has_just_caught_up_gets_duplicates_and_nothing_worse(outcome_of, plan_of):
+    assert outcome_of(plan_of(REPEATS_A_MESSAGE))["failures"].keys() == {"old message"}
 
 
 @pytest.mark.parametrize("name", BUS_PLANS)

@@ -225,10 +225,11 @@ def test_wait_closed_outlasts_an_eviction_and_ends_with_the_close(cluster, start
     a, b = start("ab", join="ab")
     waiting = internals.loop_of(cluster).create_task(b.wait_closed())
     evict(cluster, a, b.counter("n").increment)
+    member = b.group
     cluster.heal()
 
     async def close() -> None:
-        while not b.group.evicted:
+        while not member.evicted:
             await asyncio.sleep(0.0001)
         if is_back:
             await b.replicated(2)
