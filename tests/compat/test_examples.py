@@ -11,7 +11,8 @@ from harness.ports import free_port
 from harness.processes import running
 from tests.compat.conftest import PROMISED
 
-PYTEST = "-m pytest -p no:cacheprovider -c /dev/null --rootdir=."
+PYTEST = "-m pytest -p no:cacheprovider -p no:asyncio -c /dev/null --rootdir=."
+"""`make conformance` installs pytest-asyncio, which warns about a missing configuration."""
 
 
 @pytest.fixture
