@@ -54,6 +54,8 @@ class Day(NamedTuple):
     systems: tuple[str, ...] = SYSTEMS
     size: int = SIZE
     """Its members, unless the command gives a number. A day about a race needs few, and has many starts."""
+    large_size: int = 0
+    """Its members in a large fleet, if it cannot have as many as its system usually has."""
 
 
 # ---------------------------------------------------------------------- days
@@ -489,7 +491,8 @@ async def _send_measured_messages(fleet: Fleet) -> None:
 DAYS: Final = {
     "start-at-once": Day(start_at_once, has_journals=True),
     "start-one-by-one": Day(start_one_by_one),
-    "start-with-one-list": Day(start_with_one_list, systems=("locamu",), size=SMALLEST_SIZE),
+    # All nodes are children of the root, so each has a link to every other, as on TCB.
+    "start-with-one-list": Day(start_with_one_list, systems=("locamu",), size=SMALLEST_SIZE, large_size=100),
     "deploy-with-journals": Day(deploy, has_journals=True),
     "deploy-without-journals": Day(deploy),
     "replace-a-third": Day(replace_a_third),

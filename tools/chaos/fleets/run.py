@@ -48,13 +48,14 @@ class Trial(NamedTuple):
 
 def trials_of(stacks: Iterable[str], days: Sequence[str], size: int | str | None, seeds: Sequence[int]) -> list[Trial]:
     """Return each day on each stack to which it applies. `size` is a number, "large", or `None` for the day's own."""
-    asked = (
-        Trial(stack, day, LARGE_SIZES[stack] if isinstance(size, str) else size or DAYS[day].size, seed)
-        for stack in stacks
-        for day in days
-        for seed in seeds
-    )
+    asked = (Trial(stack, day, _members(stack, day, size), seed) for stack in stacks for day in days for seed in seeds)
     return [trial for trial in asked if trial.system in DAYS[trial.day].systems]
+
+
+def _members(stack: str, day: str, size: int | str | None) -> int:
+    if isinstance(size, str):
+        return DAYS[day].large_size or LARGE_SIZES[stack]
+    return size or DAYS[day].size
 
 
 def play(trial: Trial) -> Result:
