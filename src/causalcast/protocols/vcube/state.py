@@ -146,6 +146,7 @@ class TopicState(StoredAttributes, array_like=True):
     untold: bytes = b""
     bypassed: bytes = b""
     fingerprints: dict[int, tuple[int, bytes]] = {}
+    copied: dict[tuple[int, int, int], bytes] = {}
 
 
 class PubSubState[M](StoredAttributes, array_like=True):
@@ -219,7 +220,8 @@ def _write(state: StoredAttributes, target: Any, **given: Any) -> Any:
 
 def _read_topic(topic: PubSubTopic) -> StoredAttributes:
     unaware = {slot: _packed(members) for slot, members in topic.unaware.items()}
-    return _read(TopicState, topic, unaware=unaware, _barrier=topic.barrier, queue=list(topic.queue))
+    copied = {broadcast: _packed(members) for broadcast, members in topic.copied.items()}
+    return _read(TopicState, topic, unaware=unaware, copied=copied, _barrier=topic.barrier, queue=list(topic.queue))
 
 
 def _by_column(stored: list[Any] | dict[int, Any]) -> dict[int, Any]:
@@ -230,6 +232,7 @@ def _by_column(stored: list[Any] | dict[int, Any]) -> dict[int, Any]:
 def _topic(state: TopicState) -> PubSubTopic:
     unaware = {slot: int.from_bytes(members) for slot, members in state.unaware.items()}
     topic: PubSubTopic = _write(state, PubSubTopic(state.name), unaware=unaware, queue=deque(state.queue))
+    topic.copied = {broadcast: int.from_bytes(members) for broadcast, members in state.copied.items()}
     topic.last = Counters(_by_column(state.last))
     topic.forgotten = Counters(_by_column(state.forgotten))
     topic.kept = _by_column(state.kept)

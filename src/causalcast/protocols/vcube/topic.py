@@ -28,6 +28,9 @@ type Operation = Publication | int
 RETAINED: Final = 1_024
 """How many of a topic's latest publications a process keeps for retransmission to subscribers that missed them."""
 
+COPIED_BROADCASTS: Final = 1_024
+"""The most broadcasts of a topic for which a process remembers its copies to unaware members. Then it starts anew."""
+
 _SHORT_BARRIER: Final = 8
 """The most entries for which a loop over a causal barrier is cheaper than building a publication's indexes."""
 
@@ -65,6 +68,7 @@ class PubSubTopic:
         "bypassed",
         "change",
         "changes",
+        "copied",
         "early",
         "fingerprints",
         "finished",
@@ -142,6 +146,8 @@ class PubSubTopic:
 
         The subscription did not wait for these members. They are sent publications, but not relied on to forward them.
         """
+        self.copied: dict[tuple[int, int, int], int] = {}
+        """By kind, source and number of a broadcast, the bit set of the `unaware` members that were sent a copy."""
         self.untold = 0
         """The members that this process's last query listed as unaware of its subscription, and that know of it now."""
         self.bypassed = 0
@@ -200,13 +206,13 @@ class PubSubTopic:
             self.view = self.view | 1 << slot if subscribed else self.view & ~(1 << slot)
             if not subscribed:
                 self.unaware.pop(slot, None)
-            self._firsts = None
+            self._subscribers_changed()
 
     def assume(self, members: int, *, subscribed: bool = True) -> None:
         """Assume that `members` subscribe, or that they do not, except for members whose state is already known."""
         members &= ~sum(1 << slot for slot in self.changes)
         self.view = self.view | members if subscribed else self.view & ~members
-        self._firsts = None
+        self._subscribers_changed()
 
     def may_have_carried(self, slot: int, epoch_start: int) -> bool:
         """Return whether the member at `slot` may have had publications of this topic queued for sending.
@@ -232,7 +238,7 @@ class PubSubTopic:
         self.unaware.pop(slot, None)
         if members:
             self.unaware[slot] = members
-        self._firsts = None
+        self._subscribers_changed()
 
     def words(self) -> tuple[int, ...]:
         """Return the known subscriptions as flattened triples: member slot, change number, 1 if subscribed."""
@@ -246,7 +252,7 @@ class PubSubTopic:
         self.changes.clear()
         self.unaware.clear()
         self.asked.clear()
-        self._firsts = None
+        self._subscribers_changed()
 
     def end(self) -> None:
         """Forget the topic's subscribers, because this process has unsubscribed and has nothing left to forward."""
@@ -255,7 +261,24 @@ class PubSubTopic:
         self.changes.clear()
         self.unaware.clear()
         self.asked.clear()
+        self._subscribers_changed()
+
+    def _subscribers_changed(self) -> None:
         self._firsts = None
+        self.copied.clear()
+
+    def note_copies(self, broadcast: tuple[int, int, int], members: int) -> int:
+        """Record that the unaware `members` get a copy of `broadcast`, and return those that were sent one before.
+
+        Each unaware member of a cluster is sent a copy, and forwards it in the same way. If all repeated that for every
+        copy that they get, the copies would multiply at each level of the tree. A second copy over a link adds nothing,
+        unless the subscribers have changed or the link has lost frames, and both clear this record.
+        """
+        earlier = self.copied.get(broadcast, 0)
+        if not earlier and len(self.copied) >= COPIED_BROADCASTS:
+            self.copied.clear()
+        self.copied[broadcast] = earlier | members
+        return earlier & members
 
     def relied_on(self, membership: VCube) -> int:
         """Return the bit set of the members that are relied on to forward: trusted, and aware of all subscribers."""

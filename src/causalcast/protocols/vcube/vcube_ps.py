@@ -680,6 +680,13 @@ class VCubePS(Dissemination):
             return self._membership.correct
         return self.table.topics[wave.key[3]].relied_on(self._membership)
 
+    def needing_copy(self, wave: Wave, members: int) -> int:
+        kind, column, number, name = wave.key
+        # An untrusted member that is not suspected is unaware of a subscriber.
+        if unaware := members & self._membership.correct:
+            return members & ~self.table.topics[name].note_copies((kind, column, number), unaware)
+        return members
+
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
         names = self._membership.roster.names
         message = wave.message

@@ -226,6 +226,9 @@ class RepairedTree(Dissemination):
     def trusted(self, wave: Wave) -> int:
         return self._membership.correct
 
+    def needing_copy(self, wave: Wave, members: int) -> int:
+        return members
+
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
         self._acknowledge(wave.key[1:3], parents, handed=False)
 

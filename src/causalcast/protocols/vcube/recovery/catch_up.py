@@ -4,8 +4,8 @@ A subscription is completed without waiting for a suspected member. If that memb
 subscriber, and neither publishes nor forwards to it. So the new subscriber S
 
 * lists the members that were not waited for when it queries all members (`Notice.missing`). All members then treat the
-  listed ones as suspected for this topic: they are sent publications but not relied on to forward them, and their own
-  publications go through their heir, who knows S.
+  listed ones as suspected for this topic: they are sent each publication once but not relied on to forward it, and
+  their own publications go through their heir, who knows S.
 * counts the listed members as subscribers until they decline.
 * tells each of them, once it is complete, since when it subscribes (`Since`). Say that b was unreachable, and has
   published b:1 to b:3 meanwhile. When the `Since` arrives, b sends those that it retains (`Missed`), and then the

@@ -173,6 +173,9 @@ class WaveOwner(Protocol):
     def trusted(self, wave: Wave) -> int:
         """Return the bit set of the members that may forward the broadcast `wave`, and must acknowledge it."""
 
+    def needing_copy(self, wave: Wave, members: int) -> int:
+        """Return those of the untrusted `members` that must be sent `wave` now. The caller sends it to them."""
+
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:
         """Acknowledge the broadcast `wave` to `parents`, because it has reached every member that they sent it for."""
 
@@ -323,7 +326,7 @@ class Waves:
             lost = self._crew.audience(wave) & ~self._crew.trusted(wave) & membership.block(s)
             if lost:
                 missing |= lost
-                destinations.extend(names[slot] for slot in members_of(lost))
+                destinations.extend(names[slot] for slot in members_of(self._crew.needing_copy(wave, lost)))
         if not wave.awaited:
             wave.children = firsts
             if not missing and len(clusters) == wave.height:
