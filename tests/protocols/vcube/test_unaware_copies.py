@@ -116,3 +116,21 @@ def test_no_link_carries_one_of_several_publications_twice(members):
     assert set(scene.deliveries().values()) == {3}
     assert max(scene.copies.values()) == 3
     assert scene.copies[scene.upper[0], scene.upper[-1]] == 3
+
+
+def test_the_replay_of_a_journal_of_0_11_0_repeats_the_copies_that_it_has_sent():
+    scene = Scene(8, ["p00", "p04", "p05", "p06", "p07"])
+    for process in scene.world.processes.values():
+        process.follow_rules_of((0, 11, 0))
+    scene.world.broadcast("p00", b"x", "t")
+    scene.settle()
+    assert scene.copies["p06", "p07"] == 3
+
+
+def test_the_record_of_copies_ends_with_its_period():
+    scene = Scene(8, ["p00", "p04", "p06", "p07"])
+    pubsub = scene.world.processes["p00"].dissemination
+    scene.world.broadcast("p00", b"x", "t")
+    assert pubsub.table.topics["t"].copied
+    pubsub.retention.age(10**6)
+    assert not pubsub.table.topics["t"].copied

@@ -1,4 +1,4 @@
-"""The rules of VCube-PS before 0.12.0. They differ only in the parts of `vcube.recovery`."""
+"""The rules of VCube-PS before 0.12.0."""
 
 from typing import override
 
@@ -13,7 +13,19 @@ from causalcast.protocols.vcube.recovery.heirs import Heirs
 from causalcast.protocols.vcube.recovery.repairer import Repairer
 from causalcast.protocols.vcube.recovery.reuse import ReuseWatch
 from causalcast.protocols.vcube.topic import PubSubTopic
+from causalcast.protocols.vcube.topology.waves import Wave
 from causalcast.protocols.vcube.vcube_ps import VCubePS
+
+
+class EarlierVCubePS(VCubePS, Earlier):
+    """VCube-PS before 0.12.0, which forwards every copy of a broadcast to the unaware members again."""
+
+    __slots__ = ()
+    before = (0, 12)
+
+    @override
+    def needing_copy(self, wave: Wave, members: int) -> int:
+        return members
 
 
 class EarlierReuseWatch(ReuseWatch, Earlier):
@@ -101,6 +113,7 @@ class EarlierCatchUp(CatchUp, Earlier):
 def change_rules(process: StackProcess, release: Release) -> None:
     """Have `process` follow the rules of `release`, if it runs VCube-PS."""
     if isinstance(pubsub := process.dissemination, VCubePS):
+        follow(pubsub, EarlierVCubePS, release)
         follow(pubsub.reuse, EarlierReuseWatch, release)
         follow(pubsub.heirs, EarlierHeirs, release)
         follow(pubsub.borrowing, EarlierBorrowing, release)

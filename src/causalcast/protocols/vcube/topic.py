@@ -147,7 +147,7 @@ class PubSubTopic:
         The subscription did not wait for these members. They are sent publications, but not relied on to forward them.
         """
         self.copied: dict[tuple[int, int, int], int] = {}
-        """By kind, source and number of a broadcast, the bit set of the `unaware` members that were sent a copy."""
+        """By kind, source and number of a recent broadcast, the `unaware` members that were sent a copy of it."""
         self.untold = 0
         """The members that this process's last query listed as unaware of its subscription, and that know of it now."""
         self.bypassed = 0

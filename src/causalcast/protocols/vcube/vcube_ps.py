@@ -684,7 +684,9 @@ class VCubePS(Dissemination):
         kind, column, number, name = wave.key
         # An untrusted member that is not suspected is unaware of a subscriber.
         if unaware := members & self._membership.correct:
-            return members & ~self.table.topics[name].note_copies((kind, column, number), unaware)
+            topic = self.table.topics[name]
+            self.table.agenda.touch(topic)  # the end of the period clears the record
+            return members & ~topic.note_copies((kind, column, number), unaware)
         return members
 
     def served(self, wave: Wave, parents: tuple[int, ...]) -> None:

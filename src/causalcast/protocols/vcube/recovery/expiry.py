@@ -79,6 +79,7 @@ def age(topic: PubSubTopic, period: int, membership: VCube) -> bool:
     topic.retained_in += [period] * (len(topic.retained) - len(topic.retained_in))
     topic.drop_oldest(sum(period - then >= AGE_PERIODS for then in topic.retained_in), membership.columns)
     _age_waves(topic, period, membership)
+    topic.copied.clear()
     is_left = topic.stage is Stage.OUT and not (topic.viewing or topic.queue or topic.joining)
     topic.left_for = topic.left_for + 1 if is_left else 0
     return topic.left_for >= GRACE_PERIODS and not (membership.suspects and topic.retained)
