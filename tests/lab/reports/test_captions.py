@@ -81,7 +81,9 @@ def test_every_caption_names_the_version():
 def test_a_development_version_gives_way_only_to_a_release_that_repeats_or_ships_its_results(monkeypatch):
     digest = code.code_version().partition("+")[2]
     monkeypatch.setattr(code, "__version__", "7.0.0")
-    assert captions.version_to_cite(summary.read(BUNDLED, "benchmark-v1")) == "7.0.0"
+    shipped = msgspec.structs.replace(summary.read(BUNDLED, "benchmark-v1"), version="7.0.0.dev1+0c32923e")
+    monkeypatch.setattr(captions, "read", lambda _, name: shipped if name == shipped.experiment else None)
+    assert captions.version_to_cite(shipped) == "7.0.0"
     assert captions.version_to_cite(msgspec.structs.replace(FOUND, version=f"7.0.0.dev1+{digest}")) == "7.0.0"
     of_other_code = msgspec.structs.replace(FOUND, version="7.0.0.dev1+0c32923e")
     assert "causalcast 7.0.0.dev1, which is not a release." in captions.figures({"a": PLOT}, of_other_code, "")
