@@ -134,3 +134,13 @@ def test_the_record_of_copies_ends_with_its_period():
     assert pubsub.table.topics["t"].copied
     pubsub.retention.age(10**6)
     assert not pubsub.table.topics["t"].copied
+
+
+def test_a_snapshot_keeps_the_record_of_copies():
+    """A replay that lacked the record would send more frames than the journal's writer did."""
+    scene = Scene(8, ["p00", "p04", "p06", "p07"])
+    scene.world.broadcast("p00", b"x", "t")
+    written = scene.world.processes["p00"]
+    restored = World(stack("vcube-ps"), list(scene.world.processes)).processes["p00"]
+    restored.restore(written.snapshot())
+    assert restored.dissemination.table.topics["t"].copied == written.dissemination.table.topics["t"].copied != {}
