@@ -15,7 +15,7 @@ from typing import Any, Final, override
 
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
-VERSION: Final = "0.12.0.dev"
+VERSION: Final = "0.12.0"
 """The number of this release. The first commit after it names the next one with `.dev`, as in `0.3.0.dev`."""
 REPOSITORY_VARIABLE: Final = "CAUSALCAST_REPOSITORY"
 
